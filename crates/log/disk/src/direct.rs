@@ -14,7 +14,8 @@ use rustix::mm::{Advice, madvise};
 
 use crate::disk::{DiskFile, write_all_at};
 
-/// Offset, length and memory address must be multiples of this. Disks require 512 or 4096.
+/// The alignment of direct I/O: offset, length and memory address must be multiples of it. Disks
+/// require 512 or 4096.
 const BLOCK: usize = 4096;
 /// Maximum bytes that are copied to aligned memory at once. Disks take such parts faster than
 /// larger ones.
@@ -27,8 +28,8 @@ pub(crate) fn is_blocks(buf: &[u8], offset: u64) -> bool {
     !buf.is_empty() && buf.len().is_multiple_of(BLOCK) && offset.is_multiple_of(BLOCK as u64)
 }
 
-/// Writes a part of `buf`, which consists of whole blocks, to a file that was opened for direct
-/// I/O.
+/// Writes a prefix of `buf`, which consists of whole blocks, to a file that was opened for direct
+/// I/O. Returns the number of bytes written.
 pub(crate) fn write_at(file: &File, buf: &[u8], offset: u64) -> io::Result<usize> {
     if buf.as_ptr().addr().is_multiple_of(BLOCK) {
         return file.write_at(buf, offset);
@@ -100,7 +101,7 @@ impl<'a> BlockWriter<'a> {
     /// Appends these bytes.
     ///
     /// # Errors
-    /// The disk's; some of the blocks may have been written.
+    /// Fails if a write fails. Some of the blocks may have been written.
     pub fn put(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             let free = self.begin + PART - self.gathered.len();
@@ -117,7 +118,7 @@ impl<'a> BlockWriter<'a> {
     /// Fills the last block with zeros and writes what is left.
     ///
     /// # Errors
-    /// As [`Self::put`].
+    /// Fails if a write fails. Some of the blocks may have been written.
     pub fn finish(mut self) -> io::Result<()> {
         let len = (self.gathered.len() - self.begin).next_multiple_of(BLOCK);
         self.gathered.resize(self.begin + len, 0);

@@ -46,7 +46,7 @@ pub trait Disk: Send + Sync + fmt::Debug {
     fn remove(&self, path: &Path) -> io::Result<()>;
     /// Makes the names in `dir` durable.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
-    /// Total and free space.
+    /// Returns the total and free space of the file system that holds `dir`.
     fn space(&self, dir: &Path) -> io::Result<Space>;
 }
 
@@ -58,11 +58,11 @@ pub trait Disk: Send + Sync + fmt::Debug {
     reason = "the errors are the disk's own, and no caller needs `is_empty`"
 )]
 pub trait DiskFile: Send + Sync + fmt::Debug {
-    /// Its length in bytes.
+    /// The file's length in bytes.
     fn len(&self) -> io::Result<u64>;
     /// Fills `buf`, or fails at the end of the file.
     fn read_exact_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()>;
-    /// Writes a part of `buf` and returns its length.
+    /// Writes a prefix of `buf` and returns the number of bytes written.
     fn write_at(&self, buf: &[u8], offset: u64) -> io::Result<usize>;
     /// Makes the file `bytes` long and allocates all of them, or fails without allocating any.
     /// Returns false if the file system does not support this. Then nothing was done, and only
@@ -75,7 +75,7 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
 /// Writes all of `buf`.
 ///
 /// # Errors
-/// The disk's own; a part of `buf` may have been written.
+/// Fails if a write fails. A part of `buf` may have been written.
 pub fn write_all_at(file: &dyn DiskFile, mut buf: &[u8], mut offset: u64) -> io::Result<()> {
     while !buf.is_empty() {
         match file.write_at(buf, offset) {
@@ -177,9 +177,10 @@ impl Disk for RealDisk {
 
 #[derive(Debug)]
 struct RealFile {
-    /// For reads, and for writes that are not whole blocks.
+    /// The handle that uses the page cache: for reads, and for writes that are not whole blocks.
     cached: File,
-    /// For whole blocks. `None` if the file system does not support direct I/O.
+    /// The direct I/O handle, for writes of whole blocks. `None` if the file system does not
+    /// support direct I/O.
     direct: Option<File>,
 }
 

@@ -17,7 +17,7 @@ impl DirLock {
     /// Locks `dir`, which must exist. Returns `None` if another process holds the lock.
     ///
     /// # Errors
-    /// The file system's own.
+    /// Fails on an I/O error.
     pub fn take(dir: &Path) -> io::Result<Option<Self>> {
         let file = File::options()
             .create(true)

@@ -43,7 +43,7 @@ pub struct Faults {
     pub lost_write: f64,
     /// An operation stalls. [`SimDisk::elapsed`] shows it.
     pub slow: f64,
-    /// The reported free space is wrong, so that only an allocation finds out.
+    /// The reported free space is wrong, so that only a failed allocation reveals a full disk.
     pub free_space_lies: bool,
 }
 
@@ -146,15 +146,15 @@ impl SimDisk {
         world.power_until = Some(world.operations + operations);
     }
 
-    /// Loses everything that was not synced, or a part of it, or nothing. Afterwards the power is
-    /// back.
+    /// Simulates a power cut, which loses all, some or none of the unsynced changes. Afterwards the
+    /// power is back.
     pub fn cut_power(&self) {
         let kept = [0.0, 0.5, 1.0][self.world().rng.random_range(0..3)];
         self.cut_power_keeping(kept);
     }
 
-    /// Each unsynced sector survives with this probability. Of the unsynced changes to names, a
-    /// random number of the first ones survives.
+    /// Simulates a power cut in which each unsynced sector survives with probability `kept`. A
+    /// random prefix of the unsynced directory changes survives.
     pub fn cut_power_keeping(&self, kept: f64) {
         let world = &mut *self.world();
         world.power_until = None;
@@ -175,8 +175,8 @@ impl SimDisk {
         world.inodes.retain(|id, _| named.contains(id));
     }
 
-    /// The process dies and the machine keeps running: nothing is lost. A planned power failure is
-    /// cancelled.
+    /// Simulates a process crash on a machine that keeps running, so no data is lost. Cancels a
+    /// planned power failure.
     pub fn restart_process(&self) {
         self.world().power_until = None;
     }

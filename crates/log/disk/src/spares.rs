@@ -36,7 +36,7 @@ pub struct FileSizes {
 /// A file that is ready for use. Its contents have no meaning.
 #[derive(Debug)]
 pub struct Spare {
-    /// Its path until it gets its final name.
+    /// The file's temporary path, until it gets its final name.
     pub path: PathBuf,
     /// The open file.
     pub file: Arc<dyn DiskFile>,
@@ -73,7 +73,7 @@ struct Stock {
 }
 
 impl Spares {
-    /// Without any spare files yet.
+    /// Creates an empty stock of spare files for `dir`.
     #[must_use]
     pub fn new(disk: Arc<dyn Disk>, dir: &Path, sizes: FileSizes, kept_max: usize) -> Self {
         Self {
@@ -97,7 +97,7 @@ impl Spares {
     /// Adds a spare file found in the directory to the stock, or removes it if it cannot be used.
     ///
     /// # Errors
-    /// The disk's own.
+    /// Fails on a disk error.
     pub fn adopt(&self, name: &str) -> io::Result<()> {
         let number = name.strip_prefix(PREFIX).and_then(|n| n.parse().ok());
         let path = self.dir.join(name);
@@ -129,7 +129,8 @@ impl Spares {
     /// stay in stock.
     ///
     /// # Errors
-    /// The disk's own; see [`crate::is_full`]. Nothing has changed then.
+    /// Fails on a disk error, without changing anything. [`crate::is_full`] tells whether the disk
+    /// is full.
     pub fn take(&self, capacity: u64, leave: usize) -> io::Result<Spare> {
         self.take_or_make(capacity, leave, self.sizes.reserve_bytes)
     }
@@ -153,14 +154,15 @@ impl Spares {
         }
         let _waiting = self.announce_waiting_writer();
         let _making = self.lock_making_urgently();
-        // The other thread may have created one.
+        // Another thread may have created a spare file in the meantime.
         match from_stock() {
             Some(spare) => Ok(spare),
             None => self.make(capacity, reserve, FillSpeed::Fast),
         }
     }
 
-    /// Returns a file of `capacity` bytes that was not used after all.
+    /// Puts an unused file of `capacity` bytes back into the stock. Removes the file instead if it
+    /// has another size or the stock is full.
     pub fn put_back(&self, spare: Spare, capacity: u64) {
         let mut stock = self.stock();
         if capacity == self.sizes.file_bytes && stock.spares.len() < self.kept_max {
@@ -169,7 +171,7 @@ impl Spares {
         }
         drop(stock);
         if let Err(e) = self.disk.remove(&spare.path) {
-            // The next start finds and removes it.
+            // The next start finds and removes the file.
             tracing::warn!(
                 path = %spare.path.display(), error = %e,
                 "cannot remove an unused spare file: the next start removes it"
@@ -186,15 +188,15 @@ impl Spares {
             .then(|| self.next_path(&mut stock))
     }
 
-    /// Adds a file to the stock that was renamed to [`Self::path_for_recycling`].
+    /// Adds a recycled file to the stock, after it was renamed to [`Self::path_for_recycling`].
     pub fn add(&self, spare: Spare) {
         self.stock().spares.push(spare);
     }
 
-    /// Removes all files of the stock, and with them what recycled ones still hold.
+    /// Removes all spare files, and with them the old log data that recycled files still hold.
     ///
     /// # Errors
-    /// The disk's own. The next start finds the files that are left.
+    /// Fails on a disk error. The next start finds the files that are left.
     pub fn discard(&self) -> io::Result<()> {
         let spares = std::mem::take(&mut self.stock().spares);
         let mut paths = spares.iter().map(|spare| &spare.path);
@@ -204,7 +206,7 @@ impl Spares {
     /// Creates files until `wanted` are in stock.
     ///
     /// # Errors
-    /// The disk's own.
+    /// Fails on a disk error.
     pub fn prepare(&self, wanted: usize) -> io::Result<()> {
         self.stock_up(wanted, FillSpeed::Fast)
     }
@@ -213,7 +215,7 @@ impl Spares {
     /// filled.
     ///
     /// # Errors
-    /// The disk's own.
+    /// Fails on a disk error.
     pub fn prepare_at_once(&self, wanted: usize) -> io::Result<()> {
         let _waiting = self.announce_waiting_writer();
         self.prepare(wanted)
@@ -223,7 +225,7 @@ impl Spares {
     /// writer waits for the file or will need it soon.
     ///
     /// # Errors
-    /// The disk's own.
+    /// Fails on a disk error.
     pub fn prepare_gently(&self, wanted: usize) -> io::Result<()> {
         self.stock_up(wanted, FillSpeed::Gentle)
     }
@@ -248,7 +250,7 @@ impl Spares {
         }
     }
 
-    /// Until the result is dropped, no time is spent on filling files.
+    /// Suspends the filling of files with zeros until the returned guard is dropped.
     fn announce_waiting_writer(&self) -> WaitingWriter<'_> {
         self.waiting.fetch_add(1, Ordering::Relaxed);
         WaitingWriter(&self.waiting)
@@ -276,7 +278,7 @@ impl Spares {
         let filled = self.fill(&*file, capacity, speed);
         if let Err(e) = filled {
             if let Err(left) = self.disk.remove(&path) {
-                // The next start finds and removes it.
+                // The next start finds and removes the file.
                 tracing::warn!(
                     path = %path.display(), error = %left,
                     "cannot remove an incomplete spare file: the next start removes it"
@@ -332,7 +334,8 @@ impl Drop for WaitingWriter<'_> {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Both values change in single steps, so they are valid even after a panic in another thread.
+    // The guarded values change in single steps, so they are valid even after a panic in another
+    // thread.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -130,7 +130,7 @@ impl Layout {
 }
 
 impl PlannedBatch {
-    /// Bytes that it takes in a file.
+    /// Bytes that the batch takes in a file, including its repetition.
     pub(crate) fn span(&self) -> u64 {
         if self.control.is_empty() {
             span(self.len)
@@ -155,7 +155,7 @@ pub(crate) struct BatchContext {
     pub(crate) file: u64,
     pub(crate) seed: u32,
     pub(crate) generation: u64,
-    /// All batches up to this one are durable.
+    /// All batches up to this sequence number are durable.
     pub(crate) durable: u64,
 }
 
@@ -243,7 +243,7 @@ pub(crate) fn repetition(
     (out, next)
 }
 
-/// Encodes a mark.
+/// Encodes a mark: an empty batch that says that all earlier batches are durable.
 pub(crate) fn mark(context: &BatchContext, position: &BatchPosition) -> Vec<u8> {
     let header = BatchHeader {
         kind: Kind::Mark,
@@ -284,7 +284,7 @@ pub(crate) struct RangeCollector {
 }
 
 impl RangeCollector {
-    /// For the batch at offset `at` of a file.
+    /// Creates a collector for the batch at offset `at` of a file.
     pub(crate) fn new(at: u64, file: u64) -> Self {
         Self {
             block: u32::try_from(at / BLOCK).expect("files are far smaller than 16 TiB"),

@@ -23,7 +23,7 @@ pub(crate) const HEAD_LEN: usize = 8;
 /// Bytes of an entry's record without the payload.
 pub(crate) const ENTRY_LEN: usize = HEAD_LEN + ENTRY_FIELDS;
 const ENTRY_FIELDS: usize = 1 + 4 + 4 * 8 + LegacyFields::LEN + 4;
-/// Minimum bytes of a copy's holder and of a segment's image.
+/// Minimum encoded length, in bytes, of a copy's holder and of a segment's image.
 const HOLDER_LEN_MIN: usize = 2 + 16 + 2;
 const SEGMENT_LEN_MIN: usize = 8 * 6 + 1 + 8 + 6;
 
@@ -484,7 +484,8 @@ impl<'a> Cursor<'a> {
         self.array().map(u64::from_le_bytes)
     }
 
-    /// The position of an entry or a segment. It must have a successor.
+    /// Decodes the position of an entry or a segment. Refuses a value that is too large to have a
+    /// successor.
     fn lsn(&mut self) -> Result<Lsn, &'static str> {
         let lsn = self.u64()?;
         if lsn <= POSITION_MAX {

@@ -17,7 +17,7 @@ pub enum JournalError {
     Options {
         /// The setting.
         field: &'static str,
-        /// What is wrong with it.
+        /// What is wrong with the setting.
         problem: String,
     },
     /// Another process uses the directory.
@@ -38,9 +38,9 @@ pub enum JournalError {
     ForeignCluster {
         /// The directory.
         path: PathBuf,
-        /// The cluster it belongs to.
+        /// The cluster that the journal belongs to.
         found: ClusterId,
-        /// The cluster it should belong to.
+        /// The cluster that the journal should belong to.
         expected: ClusterId,
     },
     /// This is not the disk that the node expects.
@@ -52,9 +52,9 @@ pub enum JournalError {
     ForeignStorage {
         /// The directory.
         path: PathBuf,
-        /// The storage found.
+        /// The disk id that the journal has.
         found: StorageId,
-        /// The storage expected.
+        /// The disk id that the node expects.
         expected: StorageId,
     },
     /// Files are missing that must exist.
@@ -130,7 +130,7 @@ pub enum AppendError {
     /// A record is larger than the format allows. Nothing was written.
     #[error(transparent)]
     TooLarge(#[from] TooLarge),
-    /// The disk is full. Nothing was written, and nothing of this will appear later.
+    /// The disk is full. Nothing was written, and none of the records will appear later.
     #[error("the disk is too full for the journal")]
     Full(#[source] Arc<io::Error>),
     /// The disk failed earlier. The journal is read-only until it is opened again. Nothing was
@@ -169,14 +169,14 @@ pub enum ReadError {
         /// The segment.
         segment: LogSegment,
     },
-    /// The segment begins with a later entry.
+    /// The requested entry lies before the segment's first entry.
     #[error("segment {segment} of log {log} begins with entry {first}")]
     BeforeFirst {
         /// The log.
         log: ChannelId,
         /// The segment.
         segment: LogSegment,
-        /// Its first entry.
+        /// LSN of the segment's first entry.
         first: Lsn,
     },
     /// The entry was here, or may have been here, but no intact copy is left. Another log-node has
@@ -224,20 +224,20 @@ pub struct Damage {
     pub bytes: u64,
     /// What is wrong.
     pub problem: String,
-    /// What is lost because of it.
+    /// What is lost because of the damage.
     pub loss: Loss,
 }
 
 /// What is lost through damage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Loss {
-    /// Nothing: there is a second copy.
+    /// Nothing is lost, because there is a second copy.
     Nothing,
-    /// Entries. In the affected segments `possible` is above `certain`, and reading the entries
-    /// fails.
+    /// Entries are lost. In the affected segments `possible` is above `certain`, and reading the
+    /// entries fails.
     Entries,
-    /// Possibly promises, or the beginnings and ends of segments, as well. The cluster must not
-    /// rely on what this node says about them.
+    /// Control records may be lost as well: promises, or the beginnings and ends of segments. The
+    /// cluster must not rely on what this node says about them.
     Control,
 }
 

@@ -31,7 +31,7 @@ impl JournalFile {
     /// Opens a file and returns the damage found in its header and length.
     ///
     /// # Errors
-    /// The disk's; or [`JournalError::Corrupt`] if no copy of the header is intact.
+    /// Fails on a disk error, or with [`JournalError::Corrupt`] if no copy of the header is intact.
     pub(crate) fn open(
         disk: &dyn Disk,
         path: PathBuf,

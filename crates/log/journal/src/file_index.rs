@@ -26,7 +26,7 @@ pub(crate) struct FileIndex {
     pub(crate) next_seq: u64,
     /// Whether damage was found in the journal file before it was finished.
     pub(crate) damaged: bool,
-    /// In the order in which the entries were written.
+    /// The locations of the file's entries, in the order in which they were written.
     pub(crate) ranges: Vec<(SegmentKey, Range)>,
 }
 

@@ -7,8 +7,8 @@
 
 use holdfast_wal_protocol::{StorageId, messages::ClusterId};
 
-/// Every part starts at a multiple of this, so that a write never touches a sector that is already
-/// durable.
+/// Every header and batch starts at a multiple of this size, so that a write never touches a sector
+/// that is already durable.
 pub(crate) const BLOCK: u64 = 4096;
 /// [`BLOCK`] as a buffer size.
 pub(crate) const BLOCK_LEN: usize = 4096;
@@ -138,7 +138,7 @@ impl FileHeader {
 /// Kinds of batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// Records.
+    /// An ordinary batch of new records.
     Records,
     /// Repeats the control records of the previous batch, so that one damaged sector cannot destroy
     /// a promise.
@@ -156,7 +156,7 @@ pub(crate) struct BatchHeader {
     /// Sequence number of the batch in the journal. A mark has the number of the batch that will
     /// overwrite it.
     pub(crate) seq: u64,
-    /// All batches up to this one were durable when this batch was written.
+    /// All batches up to this sequence number were durable when this batch was written.
     pub(crate) durable: u64,
     /// The generation that wrote the batch.
     pub(crate) generation: u64,
@@ -239,7 +239,8 @@ impl BatchHeader {
         span(self.len as usize)
     }
 
-    /// What the next batch says about this one. `crc` is the checksum of this header.
+    /// Returns the link to this batch that the next batch's header stores. `crc` is the checksum of
+    /// this header.
     pub(crate) fn link(&self, crc: u32) -> Link {
         Link {
             crc,
@@ -248,7 +249,7 @@ impl BatchHeader {
         }
     }
 
-    /// Start value of the checksums of its records.
+    /// Start value of the checksums of the batch's records.
     pub(crate) fn record_seed(&self, seed: u32) -> u32 {
         record_seed(seed, self.seq)
     }

@@ -27,14 +27,14 @@ const DRAFT: &str = "identity.new";
 pub struct ExpectedIdentity {
     /// The cluster that the journal must belong to.
     pub cluster: ClusterId,
-    /// The storage that the disk must be, if that is known.
+    /// The id that the disk must have, if it is known.
     pub storage: Option<StorageId>,
     /// Random ids for a new journal in an empty directory: of the storage, and of the journal.
     pub fresh: (StorageId, [u8; 16]),
 }
 
 impl ExpectedIdentity {
-    /// Expects any storage of `cluster`. An empty directory becomes a new storage with random ids.
+    /// Accepts any disk of `cluster`. An empty directory gets a new identity with random ids.
     #[must_use]
     pub fn new(cluster: ClusterId) -> Self {
         let random = || *uuid::Uuid::new_v4().as_bytes();
@@ -49,14 +49,14 @@ impl ExpectedIdentity {
 /// Identity of a journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The cluster it belongs to.
+    /// The cluster that the journal belongs to.
     pub cluster: ClusterId,
     /// Id of the disk, created with its first journal and never reused.
     pub storage: StorageId,
     /// Id of the journal. It keeps bytes of another journal from being mistaken for its own.
     pub journal: [u8; 16],
-    /// Counts the starts, and the raises in between. If a disk comes back with a lower generation
-    /// than the cluster remembers, it is an old copy.
+    /// A counter that rises at each start, and periodically while the node runs. If a disk comes
+    /// back with a lower generation than the cluster remembers, it is an old copy.
     pub generation: u64,
     /// Damage may have destroyed promises at some time. They cannot be restored, and soon nothing
     /// else shows the damage, so this stays set forever. The cluster does not rely on such a disk
@@ -97,7 +97,7 @@ pub(crate) struct IdentityFile {
     pub(crate) phase: Phase,
     /// Number of the newest file at the last start.
     pub(crate) newest: u64,
-    /// Which copy to write first.
+    /// Which of the identity's two copies to write first.
     first: u64,
 }
 

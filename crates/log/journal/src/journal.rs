@@ -71,13 +71,13 @@ pub struct Inspection {
 pub struct FileInfo {
     /// The file's number.
     pub seq: u64,
-    /// Its length in bytes.
+    /// The file's length in bytes.
     pub bytes: u64,
     /// Number of the file's first batch.
     pub first_batch: u64,
     /// Number of index ranges in the file that are still needed.
     pub live_ranges: u64,
-    /// Damage was found in it.
+    /// Whether damage was found in the file.
     pub damaged: bool,
 }
 
@@ -279,7 +279,8 @@ impl Journal {
         // This write overwrites the mark, if there is one.
         self.marked_durable = false;
         let mut bytes = std::mem::take(&mut self.staging);
-        // In one piece: the disk is faster with a few large writes than with many small ones.
+        // Encode all batches into one buffer: the disk is faster with a few large writes than with
+        // many small ones.
         let span = usize::try_from(layout.span).expect("the records are in memory");
         let begin = begin_aligned(&mut bytes, span);
         let mut next = position;
@@ -358,7 +359,7 @@ impl Journal {
     /// Closes the journal cleanly, with a durable mark after the last batch.
     ///
     /// # Errors
-    /// The disk's. No acknowledged record is lost.
+    /// Fails on a disk error. No acknowledged record is lost.
     pub fn close(self) -> Result<(), AppendError> {
         if self.read_only {
             return Err(AppendError::ReadOnly);
@@ -392,7 +393,7 @@ impl Journal {
         self.read_only
     }
 
-    /// The settings it was opened with.
+    /// The settings that the journal was opened with.
     #[must_use]
     pub fn options(&self) -> &Options {
         &self.options
@@ -419,7 +420,7 @@ impl Journal {
     /// Makes sure that a spare file is ready for appends, in addition to the reserved one.
     ///
     /// # Errors
-    /// The disk's. Nothing is lost.
+    /// Fails on a disk error. No data is lost.
     pub fn prepare(&self) -> io::Result<()> {
         self.spares.prepare(self.options.spares_max.min(2))
     }
@@ -427,7 +428,7 @@ impl Journal {
     /// Measures the space that the journal uses.
     ///
     /// # Errors
-    /// The disk's.
+    /// Fails on a disk error.
     pub fn usage(&self) -> Result<Usage, JournalError> {
         let space = self.shared.space()?;
         let state = self.shared.state();
@@ -445,7 +446,7 @@ impl Journal {
     /// Describes the journal for a tool.
     ///
     /// # Errors
-    /// The disk's.
+    /// Fails on a disk error.
     pub fn inspect(&self) -> Result<Inspection, JournalError> {
         let usage = self.usage()?;
         let state = self.shared.state();
@@ -464,7 +465,7 @@ impl Journal {
         })
     }
 
-    /// How far each file contains meaningful bytes, for tests.
+    /// Returns the offset at which the used part of each file ends, for tests.
     #[cfg(test)]
     pub(crate) fn file_ends(&self) -> std::collections::BTreeMap<std::path::PathBuf, u64> {
         let state = self.shared.state();
@@ -481,16 +482,16 @@ impl Journal {
         ends.collect()
     }
 
-    /// Reads and checks all meaningful bytes.
+    /// Reads and verifies the used part of every file.
     ///
     /// # Errors
-    /// The disk's. Damage is not an error: the report lists it.
+    /// Fails on a disk error. Damage is not an error: the report lists it.
     pub fn verify(&self) -> Result<Report, JournalError> {
         verify::verify(&self.shared, &self.identity)
     }
 }
 
-/// Whether these records may use the reserve.
+/// Whether these records may use the disk space that is reserved for a full disk.
 fn is_urgent(records: &[NodeRecord]) -> bool {
     records.iter().all(|record| match record {
         NodeRecord::Promise { .. } | NodeRecord::Finish { .. } | NodeRecord::Trim { .. } => true,

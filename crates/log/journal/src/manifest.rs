@@ -18,13 +18,13 @@ const PART_LEN: usize = 56;
 /// `manifest`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ManifestPart {
-    /// Its first entry.
+    /// LSN of the object's first entry.
     pub first: Lsn,
-    /// Its last entry.
+    /// LSN of the object's last entry.
     pub last: Lsn,
-    /// Its length in bytes.
+    /// The object's length in bytes.
     pub bytes: u64,
-    /// The digest in its footer, which covers all bytes before the footer.
+    /// The digest in the object's footer, which covers all bytes before the footer.
     pub digest: [u8; 32],
 }
 
@@ -36,7 +36,8 @@ pub struct LogManifest {
 }
 
 impl LogManifest {
-    /// `segment` must cover the whole segment, from its first entry to its last.
+    /// Creates a manifest. `segment` must cover the whole segment, from its first entry to its
+    /// last.
     ///
     /// # Errors
     /// If the parts do not cover exactly these entries. An incomplete copy cannot be published.
@@ -60,7 +61,7 @@ impl LogManifest {
         &self.segment
     }
 
-    /// Its objects, in order.
+    /// The segment's objects, in order.
     #[must_use]
     pub fn parts(&self) -> &[ManifestPart] {
         &self.parts

@@ -173,7 +173,7 @@ impl Footer {
     /// object that `head` names.
     ///
     /// # Errors
-    /// If it is another object, or damaged.
+    /// Fails if the footer is damaged or belongs to another object.
     pub fn read(head: &ObjectHead, len: u64, bytes: &[u8]) -> Result<Self, ObjectError> {
         let wrong = |problem: &str| Err(head.wrong(problem));
         let Ok(bytes) = <&[u8; FOOTER_LEN]>::try_from(bytes) else {
@@ -211,7 +211,7 @@ impl Footer {
     /// Decodes the bytes in the range [`Self::index`].
     ///
     /// # Errors
-    /// If they are damaged.
+    /// Fails if the bytes are damaged.
     pub fn index(&self, bytes: &[u8]) -> Result<ObjectIndex, ObjectError> {
         let wrong = |problem: &str| Err(self.head.wrong(problem));
         let len = self.index.end - self.index.start;
@@ -259,9 +259,9 @@ pub struct ObjectIndex {
 /// A part of an object that can be fetched and verified on its own.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlockPlace {
-    /// Its first entry.
+    /// LSN of the block's first entry.
     pub first: Lsn,
-    /// Its byte range in the object.
+    /// The block's byte range in the object.
     pub range: Range<u64>,
     crc: u32,
 }
@@ -281,7 +281,7 @@ impl ObjectIndex {
     /// Decodes the bytes of block `number`.
     ///
     /// # Errors
-    /// If they are damaged.
+    /// Fails if the bytes are damaged.
     ///
     /// # Panics
     /// If there is no block of that number.
@@ -375,7 +375,7 @@ mod tests {
 
     fn sample() -> Vec<Entry> {
         let entry = |lsn: u64| {
-            // As an earlier version wrote it.
+            // An entry in the format of an earlier version.
             let legacy = LegacyFields {
                 timestamp: 100 + lsn,
                 request: None,

@@ -135,7 +135,7 @@ impl JournalReader {
     /// entry. There are fewer if the segment ends, damage begins or other logs wrote much more.
     /// There are none if `from` is beyond the last entry.
     ///
-    /// Blocks on the disk. Each batch with such entries is read as a whole.
+    /// Does blocking I/O. Each batch that contains a returned entry is read as a whole.
     ///
     /// # Errors
     /// [`ReadError`]. Entries before a damaged one are returned; damage is an error only if `from`
@@ -236,7 +236,7 @@ fn payload_bytes(entries: &[Entry]) -> usize {
 #[derive(Debug)]
 pub(crate) struct BatchEntries {
     records: Records,
-    /// Bytes that were read for them.
+    /// Bytes that were read from disk for the batch.
     pub(crate) bytes: u64,
 }
 

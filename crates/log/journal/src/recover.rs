@@ -30,7 +30,7 @@ pub(crate) struct Recovery {
     pub(crate) damage: Vec<Damage>,
     /// The end of the newest file.
     pub(crate) end: FileEnd,
-    /// Whether the image has promises from beyond that end.
+    /// Whether the image has promises that were found beyond the end of the newest file's contents.
     pub(crate) promises_beyond_end: bool,
     /// New indexes for finished files whose index was missing or damaged.
     pub(crate) new_indexes: Vec<FileIndex>,
@@ -255,7 +255,7 @@ struct LostBatch {
     seq: u64,
     /// Whether only this batch was lost.
     alone: bool,
-    /// Index of its damage in the list.
+    /// Index of the batch's entry in the list of damage.
     damage: usize,
     /// Maximum number of lost records.
     records: u64,
@@ -521,8 +521,8 @@ impl<'a> Rebuild<'a> {
         Ok(seen)
     }
 
-    /// Up to `records` entries were lost. They may have belonged to any of these segments, except
-    /// complete ones.
+    /// Records that up to `records` entries were lost, by raising `possible` in each incomplete
+    /// segment that `which` selects.
     fn suspect(&mut self, records: u64, which: impl Fn(SegmentKey) -> bool) {
         for (log, image) in &mut self.image.logs {
             for (segment, held) in &mut image.segments {

@@ -45,9 +45,9 @@ pub(crate) struct DamagedBatches {
     pub(crate) until: u64,
     pub(crate) first_seq: u64,
     pub(crate) last_seq: u64,
-    /// Maximum number of records in them.
+    /// Maximum number of records in the damaged batches.
     pub(crate) records_max: u64,
-    /// Whether they had control records, if that is known.
+    /// Whether the damaged batches had control records, or `None` if that is unknown.
     pub(crate) control: Option<bool>,
     /// The header, if it is intact, and the bytes that do not match its checksum.
     pub(crate) readable: Option<(BatchHeader, Bytes)>,
@@ -79,7 +79,7 @@ pub(crate) struct FileEnd {
 /// the end of the log.
 ///
 /// # Errors
-/// The disk's, and those that `sink` returns.
+/// Fails on a disk error, or with the error that `sink` returns.
 pub(crate) fn walk(
     file: &JournalFile,
     until: Option<u64>,
@@ -171,15 +171,16 @@ pub(crate) fn walk(
 
 /// What follows a batch that is not intact.
 enum Later {
-    /// That batch was durable. This is the first intact batch or mark after it.
+    /// The bad batch was durable. Holds the offset and header of the first intact batch or mark
+    /// after it.
     Durable(u64, BatchHeader),
-    /// Nothing proves that it was durable. These later batches are intact, and have or repeat
-    /// control records.
+    /// Nothing proves that the bad batch was durable. Holds the later intact batches that have or
+    /// repeat control records.
     Torn(Vec<(u64, BatchHeader)>),
 }
 
-/// Searches from `at` on for batches later than `seq`. That batch was durable if `known` is set, or
-/// if an intact batch says so.
+/// Searches from offset `at` on for batches later than batch `seq`. Batch `seq` was durable if
+/// `known` is set, or if an intact batch says so.
 fn find_later(file: &JournalFile, mut at: u64, seq: u64, known: bool) -> std::io::Result<Later> {
     let mut first = None;
     let mut control = Vec::new();

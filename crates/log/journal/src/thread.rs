@@ -297,13 +297,13 @@ impl SharedQueue {
                 }
                 queue.submissions.is_empty()
             };
-            // When the queue is empty, and periodically under constant load.
+            // Compact when the queue is empty, and periodically under constant load.
             if idle || groups.is_multiple_of(GROUPS_BETWEEN_MOVES) {
                 self.compact(&mut journal);
             }
         }
         match journal.close() {
-            // It was logged when the journal became read-only.
+            // The error was logged when the journal became read-only.
             Ok(()) | Err(AppendError::ReadOnly) => {}
             Err(e) => {
                 tracing::warn!(error = %e, "cannot mark the end of the journal; nothing is lost");
@@ -330,8 +330,8 @@ impl SharedQueue {
     }
 
     /// Takes submissions from the queue, until they have `bytes_max` bytes or more. Returns `None`
-    /// at the end. Returns an empty group if nothing arrived for a while and the last batch is not
-    /// marked as durable yet.
+    /// once the queue is closed and empty. Returns an empty group if nothing arrived for a while
+    /// and the last batch is not marked as durable yet.
     fn next_group(&self, bytes_max: usize, marked_durable: bool) -> Option<Vec<Submission>> {
         let mut queue = self.queue();
         while queue.submissions.is_empty() {

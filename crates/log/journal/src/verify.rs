@@ -25,7 +25,7 @@ pub struct Report {
     pub records: u64,
     /// Bytes up to the end of each file's contents.
     pub bytes: u64,
-    /// All damage.
+    /// All damage that was found.
     pub damage: Vec<Damage>,
 }
 
@@ -65,8 +65,8 @@ pub(crate) fn verify(shared: &Shared, identity: &IdentityFile) -> Result<Report,
     Ok(report)
 }
 
-/// Checks an index file and returns the sequence number with which the next file begins according
-/// to it.
+/// Checks an index file and returns the sequence number that it records for the next file's first
+/// batch.
 fn verify_index(
     shared: &Shared,
     file: &JournalFile,
@@ -77,7 +77,7 @@ fn verify_index(
     let (problem, bytes) = match FileIndex::read(&*shared.disk, &shared.dir, seq, file.seed) {
         Ok(Ok(file_index)) => return Ok(Some(file_index.next_seq)),
         Ok(Err(problem)) => (problem, u64::MAX),
-        // The next start creates it again.
+        // The next start rebuilds a missing index.
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(e) => return Err(failed("read", &path)(e)),
     };

@@ -1,4 +1,4 @@
-//! Uploaded segments by the names of their objects, for when the metadata that name them are lost.
+//! Finds uploaded segments by listing their objects, for use when the metadata is lost.
 
 use std::collections::BTreeMap;
 

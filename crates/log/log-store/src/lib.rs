@@ -13,8 +13,8 @@
 //! | `found`     | segments whose metadata were lost             |
 //! | [`error`]   | errors                                        |
 //!
-//! There are no locks, and the names decide nothing: an upload counts once the metadata refers to
-//! its log manifest.
+//! There are no locks, and the existence of an object decides nothing: an upload counts once the
+//! metadata refers to its log manifest.
 
 pub mod error;
 mod found;

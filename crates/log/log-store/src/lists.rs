@@ -10,8 +10,9 @@ use holdfast_wal_protocol::{
 use crate::{error::LogStoreError, names, store::LogStore, stored::damaged};
 
 impl LogStore {
-    /// Writes a list that replaces `before`, and no other. Each attempt of a writer must have its
-    /// own number. Returns what the metadata should record, or `None` if the list is empty.
+    /// Writes a segment list that may only replace the list `before`. Each attempt of a writer must
+    /// have its own number. Returns the reference to record in the metadata, or `None` if the list
+    /// is empty.
     ///
     /// # Errors
     /// [`LogStoreError`].

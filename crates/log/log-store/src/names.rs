@@ -28,9 +28,9 @@ const LISTS: &str = "lists";
 pub struct Attempt {
     /// The storage id of the uploader's disk.
     pub storage: StorageId,
-    /// The generation of that disk.
+    /// The generation of the uploader's disk.
     pub generation: u64,
-    /// Number of the attempt in that generation.
+    /// Number of the attempt within the disk's generation.
     pub number: u64,
 }
 
@@ -57,7 +57,7 @@ pub fn root(cluster: ClusterId) -> String {
     format!("{cluster}/wal")
 }
 
-/// What can be read from the name of a list.
+/// The parsed object name of a segment list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListName {
     /// The log.
@@ -68,8 +68,8 @@ pub struct ListName {
 
 impl ListName {
     /// Whether the metadata could still record this list while it refers to `current`. A list is
-    /// only recorded in place of the one that it was written to replace, and that one never
-    /// returns.
+    /// only recorded in place of the list that it was written to replace, and a replaced list never
+    /// becomes current again.
     #[must_use]
     pub fn may_follow(&self, current: Option<&ManifestRef>) -> bool {
         self.replaces == list_id(current)

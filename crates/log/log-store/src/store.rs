@@ -57,7 +57,7 @@ impl fmt::Debug for LogStore {
 }
 
 impl LogStore {
-    /// Uses any object storage whose puts are durable.
+    /// Creates a log store on `objects`, whose puts must be durable.
     #[must_use]
     pub fn new(objects: Arc<dyn ObjectStore>, cluster: ClusterId, options: Options) -> Self {
         Self {

@@ -54,7 +54,7 @@ impl LogStore {
         })
     }
 
-    /// Reads an object that the metadata refers to, and checks that it is exactly that one.
+    /// Reads an object that the metadata refers to, and verifies it against the reference.
     ///
     /// # Errors
     /// [`LogStoreError`].
@@ -86,7 +86,7 @@ impl LogStore {
 }
 
 impl StoredSegment {
-    /// Total bytes of its objects.
+    /// Total size of the segment's objects, in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.manifest.bytes()
@@ -98,7 +98,7 @@ impl StoredSegment {
         *named.key == self.folder.manifest()
     }
 
-    /// Its last entry.
+    /// LSN of the segment's last entry.
     #[must_use]
     pub fn last(&self) -> Lsn {
         self.manifest.segment().last

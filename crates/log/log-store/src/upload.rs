@@ -21,7 +21,7 @@ use crate::{
 /// longer.
 const INLINE_ENCODING_BYTES_MAX: usize = 64 << 10;
 
-/// A running attempt. If it is dropped, its objects stay until they are cleaned up;
+/// A running upload of a segment. If it is dropped, its objects stay until they are cleaned up;
 /// [`Upload::discard`] deletes them at once.
 #[derive(Debug)]
 pub struct Upload {
@@ -157,8 +157,8 @@ impl Upload {
         })
     }
 
-    /// Deletes everything that this attempt wrote. The metadata must certainly not refer to it, now
-    /// or later.
+    /// Deletes all objects that this attempt wrote. The caller must be sure that the metadata does
+    /// not refer to them, and never will.
     ///
     /// # Errors
     /// [`LogStoreError::Unavailable`]. Some objects are then left until they are cleaned up.

@@ -34,9 +34,9 @@ pub trait Connect: Send + Sync + fmt::Debug {
     /// The address is invalid.
     fn channel(&self, address: &str) -> Result<Channel, Error>;
 
-    /// The channel to that node that all writers of this process share for this purpose, because a
-    /// process may write hundreds of logs. Opening a log must not wait until an old connection is
-    /// known to be dead, and therefore uses its own channel.
+    /// Returns the channel to `address` that all writers of this process share for one traffic
+    /// class, because a process may write hundreds of logs. Opening a log must not wait until an
+    /// old connection is known to be dead, and therefore uses its own channel.
     ///
     /// # Errors
     /// As [`Self::channel`].

@@ -1,8 +1,8 @@
 //! The heartbeats of all writers of a process: one timer, and one message per log-node.
 //!
-//! They show log-nodes that the writers are alive. Only some are answered, which shows the writers
-//! that the log-nodes are. They never prove that a writer still has its log: for that, it sends
-//! heartbeats of its own.
+//! Shared heartbeats show log-nodes that the writers are alive. Only some are answered, which shows
+//! the writers that the log-nodes are alive. The answers never prove that a writer still owns its
+//! log: for that, the writer sends heartbeats of its own.
 
 use std::{
     collections::BTreeMap,
@@ -32,7 +32,7 @@ const ANSWERED: u64 = Heartbeat::ONE_WAY + 1;
 /// The heartbeats of one round, by log-node and disk.
 pub(crate) type Round = BTreeMap<(Arc<str>, Option<StorageId>), Vec<LogHeartbeat>>;
 
-/// The writers of this process. Clones have the same ones.
+/// The log writers of this process. Clones share the same set.
 #[derive(Clone, Default)]
 pub(crate) struct Writers(Arc<Mutex<State>>);
 
@@ -42,7 +42,8 @@ struct State {
     task: Weak<HeartbeatTask>,
 }
 
-/// Heartbeats are sent as long as a writer holds this.
+/// Handle of the task that sends the shared heartbeats. The task runs as long as a writer holds the
+/// handle.
 pub(crate) struct HeartbeatTask(AbortHandle);
 
 impl Drop for HeartbeatTask {
@@ -52,7 +53,7 @@ impl Drop for HeartbeatTask {
 }
 
 impl Writers {
-    /// Adds a writer in place of the log's earlier one.
+    /// Registers a writer, replacing any earlier writer of the same log.
     pub(crate) fn add(&self, writer: &Arc<Shared>, parts: &WriterParts) -> Arc<HeartbeatTask> {
         let mut state = self.0.lock();
         state.by_log.insert(parts.log, Arc::downgrade(writer));
@@ -93,7 +94,8 @@ impl Writers {
         let mut sessions = Sessions::shared(network, self.clone());
         let mut ticks = tokio::time::interval(options.shared_heartbeat_interval());
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        // After either of these times, a writer takes a silent log-node for absent.
+        // Ask for answers often enough: after either timeout, a writer considers a silent log-node
+        // down.
         let answer_every = options.resend_after.min(options.stall_timeout) / 2;
         let mut asked_at = Instant::now();
         loop {
@@ -122,7 +124,7 @@ impl Writers {
     }
 }
 
-/// Each writer gets its part of an answer.
+/// Splits the answer to a shared heartbeat among the writers.
 impl Inbox for Writers {
     async fn take(&self, arrived: SessionEvent) -> bool {
         if let SessionEvent::Reply { from, reply } = arrived
@@ -132,7 +134,8 @@ impl Inbox for Writers {
                 let Some(writer) = self.get(one.log) else {
                     continue;
                 };
-                // The writer must not mistake the nonce for that of one of its questions.
+                // The writer must not mistake the nonce for that of one of its own confirmation
+                // requests.
                 let answer = Answer::Heartbeat {
                     nonce: Heartbeat::ONE_WAY,
                     at: vec![one],

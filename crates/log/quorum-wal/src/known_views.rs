@@ -12,12 +12,12 @@ use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
 const PREFIX: &str = "wal/";
-/// Pause after the watch has ended.
+/// Pause before the metadata watch is restarted.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 type Keys = Mutex<BTreeMap<String, Bytes>>;
 
-/// Follows the metadata until it is dropped.
+/// A cache of all logs' metadata, which a watch keeps up to date until the cache is dropped.
 pub(crate) struct KnownViews {
     keys: Arc<Keys>,
     follower: AbortHandle,
@@ -39,7 +39,8 @@ impl KnownViews {
         Self { keys, follower }
     }
 
-    /// `None` if no segment of the log is known, or a record is damaged.
+    /// Returns the last known metadata of a log. `None` if no segment of the log is known, or a
+    /// record is damaged.
     pub(crate) fn get(&self, log: ChannelId) -> Option<LogView> {
         let (keys, prefix) = (self.keys.lock(), log_prefix(log));
         let records = keys.iter().filter(|(key, _)| key.starts_with(&prefix));

@@ -137,8 +137,8 @@ impl Options {
 
     /// Interval between the heartbeats that all writers of a process share.
     pub(crate) fn shared_heartbeat_interval(&self) -> Duration {
-        // With a shorter one, a writer's own heartbeats would never be due, and they repeat its
-        // questions.
+        // With a shorter interval, a writer's own heartbeats would never be due, and only those
+        // repeat its confirmation requests.
         self.heartbeat_interval * 2
     }
 

@@ -72,7 +72,7 @@ impl LogEnd {
 
 /// What the quorum log is built from.
 pub struct Components {
-    /// Epochs, segments, log-nodes.
+    /// The metadata store, which holds epochs, segments and the registrations of log-nodes.
     pub meta: Arc<dyn MetaStore>,
     /// Connections to log-nodes.
     pub connect: Arc<dyn Connect>,
@@ -80,15 +80,15 @@ pub struct Components {
     pub cluster: ClusterId,
     /// This process.
     pub owner: ProcessId,
-    /// Receives sealed segments. Without it, their entries cannot be read once log-nodes have
-    /// deleted them.
+    /// Object storage for sealed segments. Without it, their entries cannot be read once log-nodes
+    /// have deleted them.
     pub objects: Option<LogStore>,
 }
 
 /// The quorum log, as seen from one process.
 pub struct QuorumWal {
     options: Options,
-    /// The window of writers that are opened from now on.
+    /// The limit on bytes in flight for writers that are opened from now on.
     window_bytes: AtomicUsize,
     cluster: ClusterId,
     owner: ProcessId,
@@ -233,7 +233,8 @@ impl QuorumWal {
         }
     }
 
-    /// Checks that a reader can begin at `from`. Returns the last known metadata if that had to do.
+    /// Checks that a reader can begin at `from`. Returns the cached metadata if the check used it
+    /// because the metadata store did not answer.
     async fn check_start(
         &self,
         channel: ChannelId,
@@ -251,7 +252,8 @@ impl QuorumWal {
             && let Some(known) = self.known.get(channel)
         {
             check_kept(&known)?;
-            // It may lack the last segments, so it can't prove that a position is beyond the end.
+            // The cached view may lack the last segments, so it can't prove that a position is
+            // beyond the end.
             if from <= self.log_end_in(channel, &known).await.held.next() {
                 return Ok(Some(known));
             }
@@ -263,8 +265,8 @@ impl QuorumWal {
         check_kept(&view.map_err(broken)?)?;
         let began = Instant::now();
         loop {
-            // A caller that has read up to there knows that it is committed. Log-nodes that have
-            // restarted may not know it.
+            // Compare with `held`: a caller that has read that far knows that the entries are
+            // committed, while log-nodes that have restarted may not know it.
             let last = self.log_end(channel).await?.held;
             if from <= last.next() {
                 return Ok(None);
@@ -355,8 +357,9 @@ impl QuorumWal {
         }
     }
 
-    /// Shortens the list of old segments by those that are trimmed, if they are a large enough part
-    /// of it. `None` if not.
+    /// Writes the list of old segments without those that end by `upto`, and returns the
+    /// transaction that records the new list. `None` if too few segments would be removed, or all
+    /// of them.
     async fn shorten(
         &self,
         channel: ChannelId,

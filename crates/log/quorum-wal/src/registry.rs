@@ -35,8 +35,8 @@ pub struct Nodes {
 }
 
 impl Nodes {
-    /// Applies a transaction if it only renews the registration of a known disk, as each log-node
-    /// does every few seconds. Returns whether it does.
+    /// Applies a transaction's events if they only renew the registration of a known disk, as each
+    /// log-node does every few seconds. Returns whether they were applied.
     fn renew(&mut self, events: &[store::Event]) -> bool {
         if let [
             store::Event {
@@ -92,13 +92,13 @@ impl std::fmt::Debug for Registry {
 }
 
 impl Registry {
-    /// Uses this store.
+    /// Creates a registry on this metadata store.
     #[must_use]
     pub fn new(store: Arc<dyn MetaStore>) -> Self {
         Self { store }
     }
 
-    /// The store itself.
+    /// The underlying metadata store.
     #[must_use]
     pub fn store(&self) -> &Arc<dyn MetaStore> {
         &self.store
@@ -179,8 +179,8 @@ impl Registry {
         }
     }
 
-    /// The metadata of all logs whose records can be read, and the first damaged record of each
-    /// other log. Nothing may be assumed about those.
+    /// Returns the metadata of all logs whose records can be read, and the first damaged record of
+    /// each other log. Nothing may be assumed about the damaged logs.
     ///
     /// # Errors
     /// The store does not answer.
@@ -279,7 +279,8 @@ impl Registry {
         }
     }
 
-    /// Returns when the watch ends. The caller then lists the nodes again.
+    /// Updates `seen` with the changes since `revision`. Returns when the watch ends; the caller
+    /// then lists the nodes again.
     async fn follow_from(&self, mut revision: u64, seen: &watch::Sender<Nodes>) {
         let watching = async {
             let registered = self.store.watch(NODE_PREFIX, revision).await?;

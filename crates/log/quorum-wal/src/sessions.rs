@@ -32,7 +32,8 @@ use crate::{
 const QUEUE: usize = 8192;
 /// Time between attempts to reach a node.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
-/// The same for a node of another cluster or protocol version, which only an operator can change.
+/// Time between attempts to reach a node of another cluster or protocol version, which only an
+/// operator can fix.
 const RETRY_REFUSED_AFTER: Duration = Duration::from_secs(1);
 
 /// What a session reports.
@@ -82,8 +83,8 @@ pub(crate) struct Sessions<I = mpsc::Sender<SessionEvent>> {
     sessions: BTreeMap<(Arc<str>, TrafficClass), Session>,
 }
 
-/// The two streams are not ordered relative to each other. That is safe, because a node answers
-/// each of these requests from what it has promised.
+/// Chooses the stream for a request. A node's two streams are not ordered relative to each other.
+/// That is safe, because the node checks each request against its promise.
 fn class(ask: &Ask) -> TrafficClass {
     match ask {
         Ask::Heartbeat(_) | Ask::Seal(_) => TrafficClass::Heartbeats,

@@ -28,9 +28,9 @@ const ANSWER_BYTES: usize = 1 << 20;
 /// What a log-node reports about itself.
 #[derive(Clone, Debug)]
 pub struct NodeReport {
-    /// Its status.
+    /// The node's status.
     pub status: StatusReply,
-    /// What it holds, by log.
+    /// What the node holds, by log.
     pub logs: BTreeMap<ChannelId, Inspected>,
 }
 
@@ -44,12 +44,12 @@ pub enum CopyState {
         /// Number of entries.
         entries: u64,
     },
-    /// It ends before the segment does.
+    /// The copy ends before the segment does.
     Short {
-        /// The last entry that it has.
+        /// The last entry that the copy has.
         last: Lsn,
     },
-    /// It cannot be read.
+    /// The copy cannot be read.
     Bad {
         /// The reason.
         problem: String,

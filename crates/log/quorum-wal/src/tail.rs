@@ -31,7 +31,7 @@ const QUEUE: usize = 64;
 /// Maximum time for which a log-node may delay its answer at the end of a log. Then another one is
 /// asked, as the first one may be cut off from the writer.
 const WAIT_MAX: Duration = Duration::from_secs(1);
-/// How much longer a reader waits for a lost copy than a recovery does.
+/// A reader waits this many times as long for a lost copy as a recovery does.
 const UNREAD_FACTOR: u32 = 10;
 /// Approximate maximum size of one answer, in bytes.
 const ANSWER_BYTES: usize = 1 << 20;

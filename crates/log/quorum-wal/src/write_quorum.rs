@@ -47,7 +47,7 @@ const SILENCE_MAX: Duration = Duration::from_millis(2500);
 enum DiskState {
     Writable,
     Full,
-    /// Its disk failed or lost data.
+    /// The node's disk failed or lost data.
     Unusable,
 }
 
@@ -74,10 +74,10 @@ impl AckRule {
 /// Whether log-nodes can acknowledge writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WriteQuorum {
-    /// Why no write can be acknowledged, if so.
+    /// Why no write can be acknowledged, or `None` if writes can be.
     pub problem: Option<String>,
-    /// Whether full disks are the only reason. Everything else works then, and writes are refused
-    /// with that reason.
+    /// Whether full disks are the only reason why writes can't be acknowledged. Everything else
+    /// works then, and writes are refused with that reason.
     pub is_full: bool,
     /// Whether writes could be acknowledged at any time since this process started.
     pub was_available: bool,
@@ -211,7 +211,7 @@ async fn evaluate_reports(
         tokio::select! {
             Ok(()) = nodes.changed() => {}
             _ = reports.changed() => {}
-            // The rule may be another one by then.
+            // Check again after a while: the acknowledgement rule may have changed.
             () = tokio::time::sleep(POLL_EVERY), if has_problem => {}
         }
     }
@@ -251,7 +251,8 @@ async fn follow_node(
     }
 }
 
-/// The reports of a log-node. One of an older release gives only one for each call.
+/// Opens the stream of a log-node's status reports. A node of an older release sends only one
+/// report per call.
 async fn statuses(
     connect: &TcpConnect,
     address: &str,
@@ -270,7 +271,7 @@ async fn statuses(
 }
 
 fn disk_state(name: &str, status: &StatusReply) -> Option<DiskState> {
-    // Another node may have its address by now.
+    // Another node may have taken over this node's address.
     if status.node != name {
         return None;
     }

@@ -1,4 +1,4 @@
-//! Runs the writer of an open log: its state machine, and the actions that this requests.
+//! Runs the writer of an open log: steps its state machine, and executes the resulting actions.
 //!
 //! Appends step the state machine on the caller's thread, so positions follow the order of the
 //! calls. Nothing waits while it holds the lock: messages are queued, and transactions run in other
@@ -87,8 +87,8 @@ enum Job {
 struct State {
     writer: Writer,
     sessions: Sessions<Weak<Shared>>,
-    /// By token. Tokens rise, so if the writer stops, callers are told in the order of their
-    /// appends.
+    /// Appends that wait for their outcome, by token. Tokens rise, so if the writer stops, callers
+    /// are told in the order of their appends.
     pending: BTreeMap<u64, PendingAppend>,
     tokens: u64,
     queued: usize,
@@ -225,7 +225,7 @@ impl WalWriter for OpenWriter {
 }
 
 impl Shared {
-    /// The last acknowledged position, and its changes.
+    /// Returns a watch of the last acknowledged position.
     pub(crate) fn committed(&self) -> watch::Receiver<Lsn> {
         self.committed.subscribe()
     }
@@ -235,14 +235,14 @@ impl Shared {
         self.state.lock().fenced.is_some()
     }
 
-    /// This process has opened the log again. Without this call, the writer would learn it from the
-    /// log-nodes at the next append.
+    /// Tells the writer that this process has reopened the log with epoch `newer`. Without this
+    /// call, the writer would learn it from the log-nodes at the next append.
     pub(crate) fn overtaken(&self, newer: Epoch) {
         let state = &mut *self.state.lock();
         self.step(state, WriterEvent::Overtaken { newer });
     }
 
-    /// Lets time pass, and adds the writer's heartbeats to those of the process.
+    /// Ticks the state machine, and adds the writer's heartbeats to the process's shared `round`.
     pub(crate) fn tick_into(&self, round: &mut Round) {
         let state = &mut *self.state.lock();
         let mut others = Vec::new();
@@ -264,7 +264,7 @@ impl Shared {
         self.wake_timer(state);
     }
 
-    /// Handles the answer to such a heartbeat.
+    /// Handles a log-node's answer to a shared heartbeat.
     pub(crate) fn on_reply(&self, from: Arc<str>, reply: Reply) {
         self.step(&mut self.state.lock(), WriterEvent::Reply { from, reply });
     }
@@ -298,7 +298,7 @@ impl Shared {
         let round = {
             let state = &mut *self.state.lock();
             let under_way = state.rounds.asked > *confirmed.borrow();
-            // The round in progress was sent before this call.
+            // The round in progress began before this call, so only the next round can confirm it.
             state.rounds.wanted = state.rounds.asked + 1;
             if !under_way {
                 self.ask_round(state);
@@ -436,8 +436,8 @@ impl Inbox for Weak<Shared> {
     }
 }
 
-/// Calls the state machine when its next time has come. For an idle one, the ticks that come with
-/// the heartbeats of the process are enough.
+/// Ticks the state machine at its wake-up time. For an idle writer, the ticks that come with the
+/// process's shared heartbeats are enough.
 async fn run_timer(wake: Arc<Notify>, shared: Weak<Shared>) {
     loop {
         let wait = {
@@ -460,9 +460,9 @@ async fn run_timer(wake: Arc<Notify>, shared: Weak<Shared>) {
             state.next_check = wait.map_or(Duration::MAX, |wait| now + wait);
             wait
         };
-        // An event may make the next call necessary earlier.
+        // An event may move the wake-up time earlier.
         tokio::select! {
-            // Both lead to the same check.
+            // Both branches lead to the same check.
             biased;
             () = tokio::time::sleep(wait.unwrap_or_default()), if wait.is_some() => {}
             () = wake.notified() => {}

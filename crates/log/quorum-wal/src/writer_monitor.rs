@@ -4,8 +4,9 @@
 //! metadata is read: the writer may have moved to other log-nodes, or another process may have
 //! taken over already.
 //!
-//! The log-nodes are polled only while there is doubt. As long as all of them hear all writers, the
-//! monitor leaves a question with each, which is answered when that changes.
+//! The log-nodes are polled only while a writer is in doubt. As long as all log-nodes hear all
+//! writers, the monitor leaves a long-poll request with each node, which is answered when that
+//! changes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -36,14 +37,14 @@ use crate::{
 const QUEUE: usize = 1024;
 /// Missed heartbeats before a writer is suspected. It takes more if they arrive unevenly.
 const MISSES: u32 = 3;
-/// Missed heartbeats after which a log-node answers a waiting question. Fewer than [`MISSES`], so
-/// that waiting delays no verdict.
+/// Missed heartbeats after which a log-node answers a long-poll request. Fewer than [`MISSES`], so
+/// that long polling delays no verdict.
 const MISSES_REPORTED: u32 = 2;
 /// Minimum time for which log-nodes are polled after any news.
 const POLL_FOR: Duration = Duration::from_secs(1);
-/// Time after which waiting questions are sent again, because a log-node may drop any request.
+/// Time after which long-poll requests are sent again, because a log-node may drop any request.
 const RENEW_AFTER: Duration = Duration::from_secs(2);
-/// Maximum silence that uneven heartbeats can make normal.
+/// Upper limit of the silence that is tolerated from a writer whose heartbeats arrive unevenly.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 /// How long log-nodes must have heard nothing from a suspected writer.
 const UNHEARD: Duration = Duration::from_millis(250);
@@ -142,7 +143,7 @@ enum Mode {
     Polling {
         since: Duration,
     },
-    /// No news from the log-nodes is good news.
+    /// Long-poll requests are outstanding. Writers count as alive until a log-node answers.
     Waiting,
 }
 
@@ -153,16 +154,18 @@ struct WatchedLog {
     known: KnownView,
     /// When a log-node last heard the writer.
     last_heard: Duration,
-    /// The same for each log-node, unless its last report was that the writer has left.
+    /// When each log-node last heard the writer. Omits nodes whose last report was that the writer
+    /// has disconnected.
     heard_by: BTreeMap<Arc<str>, Duration>,
-    /// The detector's verdict, until the metadata confirms it.
+    /// The epoch whose writer the detector considers dead, until the metadata confirms that
+    /// verdict.
     lost: Option<Epoch>,
     is_reading: bool,
     view_read_at: Option<Duration>,
 }
 
 impl WatchedLog {
-    /// Whether the log is open, and each of its log-nodes has heard the writer since then.
+    /// Whether the log is open, and each of its log-nodes has heard the writer since `since`.
     fn is_healthy(&self, since: Duration) -> bool {
         let (Some((_, Phase::Open)), Some(copies)) = (self.known.head, &self.known.copies) else {
             return false;
@@ -374,7 +377,7 @@ impl Task {
         }
     }
 
-    /// Lets time pass for the detectors, and reads the metadata that is in doubt.
+    /// Ticks the detectors, and rereads the metadata of logs that are in doubt.
     fn check_writers(&mut self, now: Duration) {
         let mut unknown = Vec::new();
         for (log, watched) in &mut self.logs {
@@ -386,7 +389,8 @@ impl Task {
                 KnownView {
                     copies: Some(_), ..
                 } => {
-                    // All log-nodes are asked anyway, so its own requests are not needed.
+                    // All log-nodes are polled anyway, so the detector's own requests are not
+                    // needed.
                     let _asks = watched.detector.step(DetectEvent::Tick, now);
                 }
                 // The log was claimed, but never opened.

@@ -15,7 +15,7 @@ const HOLDERS_MAX: usize = 16;
 pub struct Malformed {
     /// The field.
     pub field: &'static str,
-    /// What is wrong with it.
+    /// What is wrong with the field.
     pub problem: &'static str,
 }
 

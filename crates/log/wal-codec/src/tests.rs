@@ -1,4 +1,4 @@
-//! Round trips, and messages that no node sends.
+//! Tests of round trips and of malformed messages.
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ fn open() -> SegmentOpen {
 }
 
 fn entries() -> Vec<Entry> {
-    // As an earlier version writes it.
+    // An entry in the format of an earlier version.
     let legacy = LegacyFields {
         timestamp: 80,
         request: Some((1, 2)),
@@ -311,7 +311,8 @@ fn an_entry_without_its_checksum_is_refused() {
     );
 }
 
-/// A writer or reader that continued from there would overflow and crash its process.
+/// A writer or reader that continued from an impossibly high position would overflow and crash its
+/// process.
 #[test]
 fn positions_that_no_log_reaches_are_refused() {
     let log = LOG;

@@ -1,13 +1,13 @@
 //! Bootstraps the metadata of a log from what log-nodes and object storage have of it.
 //!
 //! Only the last segment is left open. The next owner of the log then recovers it as after any
-//! failure: it collects promises, finds the end, and completes the copies. So this has to decide one
-//! thing, which segment is the last, and must not miss an entry that was acknowledged.
+//! failure: it collects promises, finds the end, and completes the copies. So the bootstrap only
+//! has to decide which segment is the last, without missing an acknowledged entry.
 //!
-//! A log-node does not know whether a segment that has no end on record belongs to the log: its
-//! writer may have been rolling to it, or may have abandoned that. But as long as that was
-//! undecided, an entry was acknowledged only when the earlier segment had it too. So of several
-//! such segments the one with the longest tail has every acknowledged entry.
+//! A log-node does not know whether a segment without a recorded end belongs to the log: the writer
+//! may have been rolling to it, or may have abandoned the roll. But while the roll was undecided,
+//! an entry was acknowledged only when the earlier segment had it too. So of several such segments,
+//! the one with the longest tail has every acknowledged entry.
 
 use std::collections::BTreeMap;
 
@@ -21,37 +21,37 @@ use crate::{
     meta::{LogHead, LogView, ManifestRef, Phase, SegmentDescriptor, SegmentState, segment_number},
 };
 
-/// A segment of which object storage has everything.
+/// A segment that was completely uploaded to object storage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UploadedSegment {
-    /// The epoch that wrote it.
+    /// The epoch that wrote the segment.
     pub epoch: Epoch,
-    /// Its first entry.
+    /// LSN of the segment's first entry.
     pub first: Lsn,
-    /// Its last entry.
+    /// LSN of the segment's last entry.
     pub last: Lsn,
-    /// Its log manifest.
+    /// The segment's log manifest.
     pub manifest: ManifestRef,
 }
 
-/// What is left of a log.
+/// What log-nodes and object storage still have of a log whose metadata is lost.
 #[derive(Clone, Debug, Default)]
 pub struct Remains<'r> {
-    /// What each disk has.
+    /// The log's state on each disk.
     pub images: Vec<&'r LogImage>,
     /// Segments in object storage.
     pub uploaded: BTreeMap<LogSegment, UploadedSegment>,
 }
 
-/// Where a log continues whose end is not on any disk.
+/// Where a log continues if no disk has its end.
 #[derive(Clone, Debug)]
 pub struct Continuation {
     /// An epoch that nobody has used.
     pub epoch: Epoch,
-    /// The last position of which objects have the rows. The log continues after it, even if its
-    /// disks are older.
+    /// The last position whose rows are in object storage. The log continues after it, even if the
+    /// disks end earlier.
     pub covered: Lsn,
-    /// The holders of the segment that begins there.
+    /// The holders of the new segment in which the log continues.
     pub copies: Copies,
 }
 
@@ -67,7 +67,7 @@ struct Known {
 }
 
 impl Known {
-    /// Whether it has the entries up to `last`, and may have ended there.
+    /// Whether the segment has the entries up to `last`, and may have ended there.
     fn reaches(&self, last: Lsn) -> bool {
         let ends = self.end.is_none_or(|end| end == last);
         self.first <= last && ends && self.longest >= last
@@ -89,7 +89,7 @@ impl Remains<'_> {
             .unwrap_or(Epoch(0))
     }
 
-    /// The metadata of the log. Its next owner needs an epoch above that of `next`.
+    /// Rebuilds the metadata of the log. The log's next owner needs an epoch above that of `next`.
     #[must_use]
     pub fn view(&self, next: &Continuation) -> LogView {
         let mut known = self.known(next);
@@ -212,14 +212,14 @@ fn descriptor(known: &Known, state: SegmentState) -> SegmentDescriptor {
     }
 }
 
-/// The position before the first entry that the metadata of a log have.
+/// Returns the position before the first entry that `view` covers.
 #[must_use]
 pub fn before_first(view: &LogView) -> Lsn {
     let first = view.segments.values().next();
     first.map_or(Lsn(0), SegmentDescriptor::before)
 }
 
-/// Everything that is kept about the log: its keys, and their encoded values.
+/// Returns all metadata keys of the log, with their encoded values.
 #[must_use]
 pub fn keys(log: ChannelId, view: &LogView) -> Vec<(String, bytes::Bytes)> {
     let segments = view.segments.iter().map(|(segment, descriptor)| {

@@ -41,14 +41,15 @@ impl RecordWriter {
         self.0.put_slice(&value);
     }
 
-    /// The configuration limits names where they enter. A longer one could not be read back.
+    /// Encodes a name. The configuration limits the length of names, because a longer name could
+    /// not be read back.
     pub(crate) fn name(&mut self, value: &str) {
         self.0
             .put_u32_le(u32::try_from(value.len()).unwrap_or(u32::MAX));
         self.0.put_slice(value.as_bytes());
     }
 
-    /// A record inside another record.
+    /// Encodes a nested record.
     pub(crate) fn record(&mut self, bytes: &[u8]) {
         self.0
             .put_u32_le(u32::try_from(bytes.len()).unwrap_or(u32::MAX));

@@ -32,20 +32,20 @@ impl fmt::Debug for StorageId {
 pub struct CopyHolder {
     /// The node's name, by which its address is found.
     pub node: Arc<str>,
-    /// The disk that was chosen.
+    /// The id of the disk that was chosen to hold the copy.
     pub storage: StorageId,
-    /// Its failure domain.
+    /// The node's failure domain.
     pub zone: Zone,
 }
 
 /// The holders of a segment's copies. They never change while the segment is open.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Copies {
-    /// Usually three. Messages refer to them by index.
+    /// The log-nodes that hold a copy, usually three. Messages refer to them by index.
     pub holders: Vec<CopyHolder>,
     /// Durable copies required before an acknowledgement.
     pub quorum: usize,
-    /// Zones that those copies must span.
+    /// Number of zones that the durable copies must span before an acknowledgement.
     pub zones: usize,
 }
 

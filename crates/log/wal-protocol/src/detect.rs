@@ -29,7 +29,7 @@ pub struct DetectOptions {
     pub heartbeat_interval: Duration,
     /// Missed heartbeats before the writer is suspected.
     pub misses: u32,
-    /// Maximum silence that an unreliable network can make normal.
+    /// Upper limit of the silence that is tolerated from a writer whose heartbeats arrive unevenly.
     pub silence_max: Duration,
     /// How long a log-node must have heard nothing from the writer to confirm the suspicion.
     pub unheard: Duration,
@@ -38,7 +38,7 @@ pub struct DetectOptions {
     /// Minimum time between two take-overs. It doubles with each one that follows soon after
     /// another.
     pub pause: Duration,
-    /// Maximum of that time.
+    /// Upper limit of `pause` as it doubles.
     pub pause_max: Duration,
 }
 
@@ -47,14 +47,14 @@ pub struct DetectOptions {
 pub enum DetectEvent {
     /// The log has this writer and these holders.
     Writer {
-        /// Its epoch.
+        /// The writer's epoch.
         epoch: Epoch,
-        /// Holders of the segment that it writes.
+        /// Holders of the segment that the writer appends to.
         copies: Copies,
     },
     /// The writer sent a heartbeat.
     Heartbeat {
-        /// Its epoch.
+        /// The writer's epoch.
         epoch: Epoch,
     },
     /// Heartbeats came regularly until this moment, but were not reported one by one.
@@ -63,7 +63,7 @@ pub enum DetectEvent {
     Reset,
     /// A log-node answers, to this detector or to the code that asks on its behalf.
     Reply {
-        /// Its name.
+        /// The log-node's name.
         from: Arc<str>,
         /// The answer.
         reply: Reply,
@@ -77,7 +77,7 @@ pub enum DetectEvent {
 pub enum DetectAction {
     /// Send a request to a log-node.
     Send {
-        /// Its name.
+        /// The log-node's name.
         to: Arc<str>,
         /// The request.
         request: Request,
@@ -116,7 +116,7 @@ struct Inspection {
 enum WriterStatus {
     Alive,
     Silent,
-    /// Its connection has ended.
+    /// The writer's connection has ended.
     Disconnected,
 }
 
@@ -289,7 +289,7 @@ impl Detector {
             !copies.suffice((0..copies.holders.len()).filter(may_acknowledge))
         };
         if !without(&[WriterStatus::Silent, WriterStatus::Disconnected]) {
-            // The writer may still commit with the others.
+            // The writer may still commit with the log-nodes that hear it.
             return Vec::new();
         }
         let twice = self

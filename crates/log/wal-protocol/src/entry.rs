@@ -9,7 +9,7 @@ const OVERHEAD: u64 = 64;
 /// One entry. It is immutable once the writer has created it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Its position in the log.
+    /// The entry's position in the log.
     pub lsn: Lsn,
     /// Default values, except in entries that an earlier version wrote.
     pub legacy: LegacyFields,
@@ -22,8 +22,8 @@ pub struct Entry {
     pub checksum: u32,
 }
 
-/// What entries of earlier versions contain in addition. Nothing reads it, but the checksum covers
-/// it, so it stays with its entry: on disks, in messages and in uploaded objects.
+/// Extra fields in entries of earlier versions. Nothing reads them, but the checksum covers them,
+/// so they stay with their entry: on disks, in messages and in uploaded objects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LegacyFields {
     /// When the entry was appended.
@@ -89,7 +89,7 @@ impl Entry {
         self.payload.len() as u64 + OVERHEAD
     }
 
-    /// Whether the entry is what the writer of `log` created.
+    /// Whether the entry matches the checksum that the writer of `log` computed.
     #[must_use]
     pub fn is_intact(&self, log: ChannelId) -> bool {
         self.checksum == checksum(log, self.lsn, self.legacy, &self.payload)

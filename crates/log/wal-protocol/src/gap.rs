@@ -9,8 +9,8 @@ use holdfast_types::{Epoch, Lsn};
 
 use crate::{meta::LogView, segment_list::SegmentList};
 
-/// Number of positions left empty after an end that was found without disks that were given up. No
-/// reader can have read further than that beyond the end.
+/// Number of positions that a log skips when its last entries may have been lost with disks that
+/// operators gave up. No reader can have read further than that beyond the recovered end.
 pub(crate) const LOST_POSITIONS: u64 = 1_000_000_000_000;
 
 /// Whether a segment that begins at `first` may directly follow one that ends at `end`.
@@ -23,10 +23,10 @@ pub(crate) fn may_follow(end: Lsn, first: Lsn) -> bool {
 pub struct Gap {
     /// The first entry after the gap, whether it exists already or not.
     pub first: Lsn,
-    /// The epoch of its segment.
+    /// The epoch of the segment after the gap.
     pub epoch: Epoch,
-    /// The log ends directly before the position, so a reader that got this far has read everything
-    /// that is left.
+    /// Whether the gap begins exactly at the requested position, so that a reader that got this far
+    /// has read all surviving entries before it.
     pub begins_here: bool,
 }
 

@@ -10,7 +10,7 @@ use crate::{copies::Copies, record::NodeRecord};
 /// A node's durable state, except for the entries themselves.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeImage {
-    /// By log.
+    /// The state of each log.
     pub logs: BTreeMap<ChannelId, LogImage>,
 }
 
@@ -29,18 +29,18 @@ pub struct LogImage {
 /// One segment on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentImage {
-    /// The epoch that writes it.
+    /// The epoch that writes the segment.
     pub epoch: Epoch,
-    /// LSN of its first entry.
+    /// LSN of the segment's first entry.
     pub first: Lsn,
     /// The last entry that this node holds intact; `first - 1` if it has none.
     pub certain: Lsn,
     /// The last entry that this node may have held: above `certain` if damage was found, never
     /// below it.
     pub possible: Lsn,
-    /// The highest committed position that it was told.
+    /// The highest LSN that the node was told is committed.
     pub committed: Lsn,
-    /// The segment's end, if the node was told what the metadata says.
+    /// The segment's last LSN, if the node was told that the segment is sealed.
     pub end: Option<Lsn>,
     /// All holders of the segment.
     pub copies: Copies,

@@ -1,7 +1,8 @@
 //! What must hold at every moment, as predicates over facts. They are written once. The simulation
 //! checks them after every step, and tests check them on a running cluster.
 //!
-//! A [`Violation`] names the number. After each colon: what checks the invariant.
+//! A [`Violation`] names its invariant by number. In the list, the text after each colon says what
+//! checks the invariant.
 //!
 //! 1. What is acknowledged is in every later log, at the same LSN, with the same bytes:
 //!    [`Invariants::metadata`], [`Invariants::committed`], [`Invariants::delivered`].
@@ -135,7 +136,7 @@ impl LogFacts {
 }
 
 impl Invariants {
-    /// A disk has synced this entry.
+    /// Records that a disk has synced this entry.
     pub fn durable(&mut self, log: ChannelId, segment: LogSegment, disk: StorageId, entry: &Entry) {
         let (first, values) = self
             .disks
@@ -170,7 +171,7 @@ impl Invariants {
         }))
     }
 
-    /// A node sent this answer.
+    /// Checks an answer that a node sent.
     ///
     /// # Errors
     /// [`Violation`] of 4.
@@ -268,7 +269,7 @@ impl Invariants {
         Ok(())
     }
 
-    /// A client was told that what it appended is at `lsn`.
+    /// Checks an acknowledgement, which told a client that its append is at `lsn`.
     ///
     /// # Errors
     /// [`Violation`] of 1.
@@ -295,10 +296,10 @@ impl Invariants {
         self.logs.get(&log).map_or(Lsn(0), LogFacts::committed)
     }
 
-    /// An append with this payload was rejected permanently.
+    /// Checks that an append that was rejected permanently is not in the log.
     ///
     /// # Errors
-    /// [`Violation`] of 2 if it is in the log.
+    /// [`Violation`] of invariant 2 if the payload is in the log.
     pub fn absent(&self, log: ChannelId, payload: &Bytes) -> Checked {
         let facts = self.logs.get(&log);
         match facts.and_then(|f| f.positions.get(payload)) {
@@ -307,8 +308,8 @@ impl Invariants {
         }
     }
 
-    /// A strong read that began when `acknowledged` was the last acknowledged entry was told to
-    /// read up to `committed`.
+    /// Checks a strong read that began when `acknowledged` was the last acknowledged entry, and was
+    /// told to read up to `committed`.
     ///
     /// # Errors
     /// [`Violation`] of 7.
@@ -323,7 +324,7 @@ impl Invariants {
         Ok(())
     }
 
-    /// The log's metadata has changed to this.
+    /// Checks and records a log's new metadata.
     ///
     /// # Errors
     /// [`Violation`] of 1, 2, 3, 5, 9, 10 or 13.
@@ -439,7 +440,7 @@ impl Invariants {
         Ok(())
     }
 
-    /// A reader received these entries.
+    /// Checks entries that a reader received.
     ///
     /// # Errors
     /// [`Violation`] of 1, 6 or 14.

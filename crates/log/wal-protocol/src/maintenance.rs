@@ -39,7 +39,7 @@ pub struct Health {
     pub nodes: Vec<NodeRegistration>,
     /// Disks that will not come back.
     pub lost_disks: Vec<LostDisk>,
-    /// For each node without contact: since when.
+    /// Since when each unreachable node has been silent, by disk.
     pub silent: BTreeMap<StorageId, Duration>,
     /// Time without contact after which a node's copies count as lost.
     pub loss_grace: Duration,
@@ -65,30 +65,30 @@ impl Default for Health {
 /// A task for a sealed segment. Segments with the fewest copies come first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SegmentTask {
-    /// Upload it to object storage. That is safer than any number of copies on disks, and has to
-    /// happen anyway.
+    /// Upload the segment to object storage. That is safer than any number of copies on disks, and
+    /// has to happen anyway.
     Upload {
         /// The log.
         log: ChannelId,
         /// The segment.
         segment: LogSegment,
-        /// Its descriptor.
+        /// The segment's descriptor.
         descriptor: SegmentDescriptor,
         /// Holders that are alive and have the whole segment. The first one uploads; the next one
         /// takes over after [`PROGRESS_TIMEOUT`] without progress.
         by: Vec<CopyHolder>,
     },
-    /// Copy it to another node, then record its new holders.
+    /// Copy the segment to another node, then record its new holders.
     Copy {
         /// The log.
         log: ChannelId,
         /// The segment.
         segment: LogSegment,
-        /// Its descriptor.
+        /// The segment's descriptor.
         descriptor: SegmentDescriptor,
         /// Holders that are alive and have the whole segment, in the order in which they take over.
         from: Vec<CopyHolder>,
-        /// The holders that it should have.
+        /// The holders that the segment should have.
         copies: Copies,
     },
     /// No readable copy is left.
@@ -190,7 +190,7 @@ pub fn plan(
                     by: whole,
                 }
             } else {
-                // Its writer may be set to more copies than this log-node knows of.
+                // The segment's writer may be configured for more copies than this log-node is.
                 let rule = CopyRule {
                     copies: rule.copies.max(holders.len()),
                     ..rule
@@ -375,7 +375,7 @@ mod tests {
         check_plan_in(&["a", "b", "c", "a"], change, expect);
     }
 
-    /// The same for a segment on all but the last of the nodes in these zones.
+    /// Like `check_plan`, for a segment on all but the last of the nodes in these zones.
     #[track_caller]
     fn check_plan_in(zones: &[&str], change: impl Fn(&mut Health), expect: &str) {
         let nodes = nodes(zones);
@@ -475,10 +475,10 @@ mod tests {
             |h| (down(h, &[(1, failed)]), short(h, 1)).0,
             "copy from n0 n2 to n0 n2 n3",
         );
-        // No node can replace it.
+        // No node can replace the failed holder.
         check_plan(|h| down(h, &[(1, failed), (3, lossy)]), "");
         check_plan(|h| (down(h, &[(1, failed), (3, lossy)]), short(h, 1)).0, "");
-        // It does not delay the completion of another copy.
+        // A failed disk does not delay the completion of another copy.
         check_plan(
             |h| {
                 down(h, &[(1, failed), (3, lossy)]);

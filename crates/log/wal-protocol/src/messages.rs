@@ -137,22 +137,23 @@ pub struct Append {
     pub acknowledged: Lsn,
     /// The highest LSN that the writer knows to be committed.
     pub committed: Lsn,
-    /// In order, without gaps. If there are none, the segment is only opened.
+    /// The entries, in order and without gaps. If there are none, the segment is only opened.
     pub entries: Vec<Entry>,
 }
 
 /// A writer's heartbeat to one node, for all logs that it writes there.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
-    /// Returned with the answer. It rises with each heartbeat.
+    /// A number that the node returns with its answer. It rises with each heartbeat.
     pub nonce: u64,
     /// One item per log.
     pub at: Vec<LogHeartbeat>,
 }
 
 impl Heartbeat {
-    /// The nonce of a heartbeat that only shows that the writers are alive. A node that confirms
-    /// all its epochs does not answer. It is below the nonce of every question.
+    /// The nonce of a heartbeat that only shows that the writers are alive. The node answers only
+    /// if it can't confirm one of the heartbeat's epochs. This nonce is lower than that of any
+    /// confirmation request.
     pub const ONE_WAY: u64 = 0;
 }
 
@@ -163,7 +164,7 @@ pub struct LogHeartbeat {
     pub log: ChannelId,
     /// The writer's epoch.
     pub epoch: Epoch,
-    /// The segment that it writes.
+    /// The segment that the writer appends to.
     pub segment: LogSegment,
     /// The highest LSN that the writer knows to be committed.
     pub committed: Lsn,
@@ -174,7 +175,7 @@ pub struct LogHeartbeat {
 pub struct Inspect {
     /// The logs.
     pub logs: Vec<ChannelId>,
-    /// How much to report about each.
+    /// How much to report about each log.
     pub detail: Detail,
 }
 
@@ -184,10 +185,11 @@ pub enum Detail {
     /// The promise, and when the writer was last heard. This is cheap enough to be asked all the
     /// time.
     Writer,
-    /// The same, but only when one of the writers has been silent for this long, has left, or was
-    /// replaced. The caller's next [`Inspect`] withdraws the question.
+    /// Like [`Self::Writer`], but the node answers only when one of the writers has been silent for
+    /// this long, has disconnected, or was replaced. The caller's next [`Inspect`] withdraws the
+    /// request.
     WriterAfterSilence(Duration),
-    /// In addition, the segments that the node holds.
+    /// Like [`Self::Writer`], plus the segments that the node holds.
     Segments,
 }
 
@@ -220,7 +222,7 @@ pub struct Repair {
     pub end: Option<Lsn>,
     /// How the segment begins, for a node that does not know it.
     pub open: SegmentOpen,
-    /// In order, without gaps.
+    /// The entries, in order and without gaps.
     pub entries: Vec<Entry>,
 }
 
@@ -231,18 +233,19 @@ pub struct Finish {
     pub log: ChannelId,
     /// The segment.
     pub segment: LogSegment,
-    /// The epoch that wrote it.
+    /// The epoch that wrote the segment.
     pub epoch: Epoch,
-    /// LSN of its last entry; the one before its first if it has none.
+    /// LSN of the segment's last entry, or the LSN before its first if the segment is empty.
     pub end: Lsn,
 }
 
 /// Which entries a read may return.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Visibility {
-    /// Only those that the node knows to be committed: all that a reader may see.
+    /// Only entries that the node knows to be committed. Readers may see no others.
     Committed,
-    /// All that the node holds intact. A recoverer needs them, and a standby may buffer them.
+    /// All entries that the node holds intact. A recoverer needs them, and a standby may buffer
+    /// them.
     Durable,
 }
 
@@ -277,49 +280,49 @@ pub struct Reply {
 /// The content of a log-node's answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// To [`Ask::Hello`].
+    /// Answers [`Ask::Hello`].
     Welcome {
         /// [`PROTOCOL`] of the node.
         protocol: u32,
         /// Counts the node's starts.
         generation: u64,
     },
-    /// To [`Ask::Append`] and [`Ask::Repair`]: all entries up to `lsn` are on disk.
+    /// Answers [`Ask::Append`] and [`Ask::Repair`]: all entries up to `lsn` are on disk.
     Durable {
         /// The log.
         log: ChannelId,
         /// The segment.
         segment: LogSegment,
-        /// The epoch that was served.
+        /// The epoch of the request.
         epoch: Epoch,
         /// The last durable entry.
         lsn: Lsn,
     },
-    /// To [`Ask::Heartbeat`].
+    /// Answers [`Ask::Heartbeat`].
     Heartbeat {
         /// The nonce of the heartbeat.
         nonce: u64,
         /// One item per log.
         at: Vec<HeartbeatReply>,
     },
-    /// To [`Ask::Seal`].
+    /// Answers [`Ask::Seal`].
     Sealed(Vec<SealReply>),
-    /// To [`Ask::Finish`]: the end is on disk.
+    /// Answers [`Ask::Finish`]: the segment's end is on disk.
     Finished {
         /// The log.
         log: ChannelId,
         /// The segment.
         segment: LogSegment,
     },
-    /// To [`Ask::Inspect`].
+    /// Answers [`Ask::Inspect`].
     Inspected(Vec<Inspected>),
-    /// To [`Ask::Read`].
+    /// Answers [`Ask::Read`].
     Entries(Entries),
-    /// To [`Ask::Trim`]: the segments are deleted, durably.
+    /// Answers [`Ask::Trim`]: the segments are deleted, durably.
     Trimmed {
         /// The log.
         log: ChannelId,
-        /// This segment, or a later one.
+        /// The last deleted segment: the requested one, or a later one.
         through: LogSegment,
     },
     /// The request was refused and changed nothing.
@@ -330,7 +333,7 @@ pub enum Answer {
         segment: LogSegment,
         /// The epoch of the request.
         epoch: Epoch,
-        /// Why.
+        /// Why the request was refused.
         why: Reject,
     },
 }
@@ -379,22 +382,22 @@ impl Answer {
 pub struct HeartbeatReply {
     /// The log.
     pub log: ChannelId,
-    /// The epoch that asked.
+    /// The epoch of the request.
     pub epoch: Epoch,
-    /// Whether that epoch is the highest one promised here, durably.
+    /// Whether `epoch` is the highest epoch that the node has durably promised.
     pub confirmed: bool,
     /// The highest epoch promised here.
     pub promise: Epoch,
 }
 
-/// Whether a node's answer about a segment counts.
+/// Whether a recovery can trust a node's answer about a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Authority {
-    /// It is the disk that the segment's descriptor names, and it has everything that it ever
+    /// The node has the disk that the segment's descriptor names, with everything that it ever
     /// acknowledged.
     Authoritative,
-    /// It is another disk, or one that is known to have lost data. The absence of an entry there
-    /// proves nothing.
+    /// The node has another disk, or one that is known to have lost data. The absence of an entry
+    /// there proves nothing.
     DataLoss,
 }
 
@@ -405,18 +408,18 @@ pub struct SealReply {
     pub log: ChannelId,
     /// The segment.
     pub segment: LogSegment,
-    /// The epoch that asked.
+    /// The epoch of the request.
     pub epoch: Epoch,
     /// The highest epoch promised, durably. If it is above `epoch`, the request came too late and
     /// changed nothing.
     pub promise: Epoch,
     /// The last entry that the node holds intact; [`Lsn`] 0 if it does not know the segment.
     pub len_certain: Lsn,
-    /// The last entry that it may have held; never below `len_certain`.
+    /// The last entry that the node may have held before any damage; never below `len_certain`.
     pub len_possible: Lsn,
-    /// The highest committed LSN that it was told.
+    /// The highest LSN that the node was told is committed.
     pub committed: Lsn,
-    /// Whether the answer counts.
+    /// Whether a recovery can trust this answer.
     pub authority: Authority,
 }
 
@@ -439,10 +442,10 @@ pub struct Inspected {
 pub struct LastHeartbeat {
     /// The writer's epoch.
     pub epoch: Epoch,
-    /// How long ago.
+    /// Time since the heartbeat arrived.
     pub ago: Duration,
-    /// The connection that it came over has ended since, so the writer's process has probably
-    /// exited.
+    /// Whether the heartbeat's connection has ended since, so that the writer's process has
+    /// probably exited.
     pub left: bool,
 }
 
@@ -451,13 +454,13 @@ pub struct LastHeartbeat {
 pub struct SegmentLen {
     /// The segment.
     pub segment: LogSegment,
-    /// LSN of its first entry.
+    /// LSN of the segment's first entry.
     pub first: Lsn,
     /// The last entry that the node holds intact.
     pub len_certain: Lsn,
-    /// The last entry that it may have held.
+    /// The last entry that the node may have held before any damage; never below `len_certain`.
     pub len_possible: Lsn,
-    /// Its end, if the node was told that it is sealed.
+    /// The segment's last LSN, if the node was told that the segment is sealed.
     pub end: Option<Lsn>,
 }
 
@@ -468,8 +471,8 @@ pub struct Entries {
     pub log: ChannelId,
     /// The segment.
     pub segment: LogSegment,
-    /// In order and without gaps, starting with the requested one. Empty if there is none yet,
-    /// which a node may also answer to a request that asked it to wait.
+    /// The entries, in order and without gaps, starting with the requested one. Empty if there is
+    /// none yet, which a node may also answer to a request that asked it to wait.
     pub entries: Vec<Entry>,
     /// The highest LSN of this segment that the node knows to be committed.
     pub committed: Lsn,
@@ -483,10 +486,10 @@ pub enum Reject {
     /// A higher epoch was promised, so the sender is not the writer any more.
     #[error("fenced by epoch {promise}")]
     Fenced {
-        /// That epoch.
+        /// The promised epoch.
         promise: Epoch,
     },
-    /// Entries in between are missing. Send again, starting after `len`.
+    /// The node lacks entries before those that were sent. Send again, starting after `len`.
     #[error("entries are missing after {len}")]
     Behind {
         /// The last entry that the node has accepted.
@@ -507,13 +510,13 @@ pub enum Reject {
     /// The disk failed. The node accepts no writes until an operator has looked at it.
     #[error("the disk failed; the node only answers reads")]
     ReadOnly,
-    /// The node does not know the segment. Send again with its beginning.
+    /// The node does not know the segment. Send again with its [`SegmentOpen`].
     #[error("the node does not know the segment")]
     Unknown,
     /// The segment is sealed. What was sent is beyond its end, or of another epoch.
     #[error("the segment was sealed at {end}")]
     Ended {
-        /// LSN of its last entry.
+        /// LSN of the segment's last entry.
         end: Lsn,
     },
     /// The segment was trimmed.

@@ -46,9 +46,9 @@ pub const SEGMENT_KEYS_MAX: usize = 64;
 pub struct LogHead {
     /// The highest epoch ever claimed for this log.
     pub epoch: Epoch,
-    /// The process that claimed it.
+    /// The process that claimed the epoch.
     pub owner: ProcessId,
-    /// Whether it may append already.
+    /// Whether the owner is still recovering the log, or may append.
     pub phase: Phase,
     /// The log's last segment; 0 before the first. In [`Phase::Recovering`], it is the one whose
     /// end is being determined.
@@ -58,43 +58,43 @@ pub struct LogHead {
 /// Whether the process that claimed a log may append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
-    /// It is determining the end of the last segment.
+    /// The owner is determining the end of the last segment.
     Recovering,
-    /// It appends to the last segment.
+    /// The owner appends to the last segment.
     Open,
 }
 
 /// One segment of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentDescriptor {
-    /// The epoch that writes it.
+    /// The epoch that writes the segment.
     pub epoch: Epoch,
-    /// LSN of its first entry.
+    /// LSN of the segment's first entry.
     pub first: Lsn,
     /// A timestamp in descriptors of earlier versions, otherwise 0. It means nothing, but
     /// transactions compare whole records, so it stays.
     pub legacy_timestamp: u64,
-    /// Whether it is open, sealed or uploaded.
+    /// Whether the segment is open, sealed or uploaded.
     pub state: SegmentState,
-    /// Its holders.
+    /// The segment's holders.
     pub copies: Copies,
 }
 
 /// The stages in the life of a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SegmentState {
-    /// It is being written.
+    /// The segment is being written.
     Open,
-    /// Its end is fixed.
+    /// The segment's end is fixed.
     Sealed {
-        /// LSN of its last entry; the one before its first when it has none.
+        /// LSN of the segment's last entry, or the LSN before its first if the segment is empty.
         end: Lsn,
     },
-    /// It is sealed, and object storage has all of it, so log-nodes may delete their copies.
+    /// The segment is sealed and completely uploaded, so log-nodes may delete their copies.
     Tiered {
-        /// LSN of its last entry.
+        /// LSN of the segment's last entry.
         end: Lsn,
-        /// The objects.
+        /// The manifest that lists the segment's objects.
         manifest: ManifestRef,
     },
 }
@@ -102,12 +102,12 @@ pub enum SegmentState {
 /// A manifest in object storage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ManifestRef {
-    /// Its object's name. It contains the uploader's incarnation, so that no two attempts share a
-    /// name.
+    /// The manifest's object name. It contains the uploader's incarnation, so that no two attempts
+    /// share a name.
     pub key: Arc<str>,
-    /// Its length.
+    /// The manifest's length in bytes.
     pub bytes: u64,
-    /// CRC-32C of its bytes.
+    /// CRC-32C of the manifest's bytes.
     pub checksum: u32,
 }
 
@@ -116,7 +116,7 @@ pub struct ManifestRef {
 pub struct SegmentListRef {
     /// The last segment in the list.
     pub through: LogSegment,
-    /// LSN of its last entry.
+    /// LSN of the last entry that the list covers.
     pub end: Lsn,
     /// The list's object.
     pub manifest: ManifestRef,
@@ -125,18 +125,18 @@ pub struct SegmentListRef {
 /// A log-node as it registers itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeRegistration {
-    /// Its name.
+    /// The log-node's name.
     pub node: Arc<str>,
-    /// Where it listens.
+    /// The address at which the node listens.
     pub address: Arc<str>,
-    /// Its failure domain.
+    /// The node's failure domain.
     pub zone: Zone,
-    /// Its disk.
+    /// The id of the node's disk.
     pub storage: StorageId,
-    /// Counts the node's starts, and rises in between as well, each time on the disk first. A disk
-    /// that comes back with a lower generation was restored from an older copy.
+    /// A counter that rises at each start and periodically in between, always on the disk first. A
+    /// disk that comes back with a lower generation was restored from an older copy.
     pub generation: u64,
-    /// What it can be used for.
+    /// What the node can be used for.
     pub state: NodeState,
     /// Free space for new segments, in bytes.
     pub free_bytes: u64,
@@ -147,13 +147,13 @@ pub struct NodeRegistration {
 /// What a log-node can be used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NodeState {
-    /// Everything.
+    /// The node serves reads and writes, and accepts new segments.
     ReadWrite,
-    /// No new segments, because it will be removed.
+    /// The node gets no new segments, because it will be removed.
     Drain,
-    /// Reads only: its disk failed.
+    /// The node only serves reads, because its disk failed.
     ReadOnly,
-    /// Reads of what it still has: its disk lost data.
+    /// The node's disk lost data. The node only serves reads of what is left.
     DataLoss,
 }
 
@@ -166,7 +166,7 @@ pub struct LostDisk {
     /// answered, recoveries treat the disk as an empty one. Without this, they wait for another
     /// copy, possibly forever.
     pub forfeit: bool,
-    /// Who decided this, and why.
+    /// Who declared the disk lost, and why.
     pub reason: Arc<str>,
 }
 
@@ -182,7 +182,7 @@ pub struct LogView {
 }
 
 impl SegmentDescriptor {
-    /// Where it ends, if it is sealed.
+    /// Returns the segment's last LSN, or `None` if the segment is open.
     #[must_use]
     pub fn end(&self) -> Option<Lsn> {
         match &self.state {
@@ -191,8 +191,8 @@ impl SegmentDescriptor {
         }
     }
 
-    /// Where it ends, if nothing of it is missing in object storage. An empty segment has nothing
-    /// to upload.
+    /// Returns the segment's last LSN if nothing is left to upload: the segment is in object
+    /// storage, or sealed and empty.
     #[must_use]
     pub fn stored_end(&self) -> Option<Lsn> {
         match self.state {
@@ -209,7 +209,7 @@ impl SegmentDescriptor {
         self.stored_end().is_some()
     }
 
-    /// The LSN before its first entry.
+    /// The LSN before the segment's first entry.
     #[must_use]
     pub fn before(&self) -> Lsn {
         Lsn(self.first.0.saturating_sub(1))

@@ -33,13 +33,13 @@ pub use machine::Node;
 /// Identity and limits of a log-node.
 #[derive(Clone, Debug)]
 pub struct NodeOptions {
-    /// The cluster it belongs to.
+    /// The cluster that the node belongs to.
     pub cluster: ClusterId,
-    /// Its name.
+    /// The log-node's name.
     pub node: Arc<str>,
-    /// Its disk.
+    /// The id of the node's disk.
     pub storage: StorageId,
-    /// Counts its starts.
+    /// The generation of the node's disk, which rises at each start.
     pub generation: u64,
     /// Whether the disk is known to have lost data. Its answers have no authority then.
     pub data_loss: bool,
@@ -67,7 +67,7 @@ pub struct Ticket(pub u64);
 pub enum NodeEvent {
     /// A request arrived.
     Request {
-        /// Its sender.
+        /// The request's sender.
         caller: Caller,
         /// The request.
         request: Request,
@@ -99,9 +99,9 @@ pub enum NodeEvent {
     FreeSpace(FreeSpace),
     /// The answer to [`NodeAction::Compare`].
     Compared {
-        /// As in the action.
+        /// The caller from [`NodeAction::Compare`].
         caller: Caller,
-        /// As in the action.
+        /// The request from [`NodeAction::Compare`].
         request: Box<Request>,
         /// The stored entries from the requested one on, at least one; empty if they cannot be
         /// read.
@@ -112,12 +112,13 @@ pub enum NodeEvent {
 /// How much free space a disk has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FreeSpace {
-    /// Enough.
+    /// There is enough free space.
     #[default]
     Enough,
-    /// Little. Credits shrink, so that writers slow down or choose other nodes.
+    /// Free space is low. Credits shrink, so that writers slow down or choose other nodes.
     Low,
-    /// Not enough for entries. The rest is reserved for promises, ends and trims.
+    /// There is no space for entries. What is left is reserved for promises, segment ends and
+    /// trims.
     Full,
 }
 

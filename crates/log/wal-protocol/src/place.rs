@@ -17,7 +17,7 @@ pub struct CopyRule {
     pub copies: usize,
     /// Durable copies required before an acknowledgement.
     pub quorum: usize,
-    /// Zones that those copies must span.
+    /// Number of zones that the durable copies must span before an acknowledgement.
     pub zones: usize,
     /// How many other nodes a node shares segments with, if there is a choice. The smaller the
     /// number, the less likely it is that the failure of a few nodes takes all copies of some
@@ -46,9 +46,9 @@ impl Default for CopyRule {
 pub struct TooFewNodes {
     /// The required copies.
     pub rule: CopyRule,
-    /// Nodes that accept new segments.
+    /// Number of nodes that accept new segments.
     pub usable: usize,
-    /// Zones of those nodes.
+    /// Number of zones that the usable nodes span.
     pub zones: usize,
 }
 

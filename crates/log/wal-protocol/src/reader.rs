@@ -86,7 +86,7 @@ pub enum ReaderEvent {
 pub enum ReaderAction {
     /// Send a request to a log-node.
     Send {
-        /// Its name.
+        /// The log-node's name.
         to: Arc<str>,
         /// The request.
         request: Request,
@@ -100,16 +100,16 @@ pub enum ReaderAction {
         manifest: ManifestRef,
         /// The first entry.
         from: Lsn,
-        /// The last.
+        /// The last entry to read.
         through: Lsn,
     },
     /// Read the list of old segments, which have no keys of their own.
     ReadList(ManifestRef),
     /// The next entries: committed, in order and without gaps.
     Deliver {
-        /// The segment that they are in.
+        /// The segment that the entries are in.
         segment: LogSegment,
-        /// Its descriptor.
+        /// The segment's descriptor.
         descriptor: SegmentDescriptor,
         /// The entries.
         entries: Vec<Entry>,
@@ -117,9 +117,9 @@ pub enum ReaderAction {
     /// All entries from the next one up to and including `through` are lost for good. The reader
     /// continues after them.
     Lost {
-        /// The last of them.
+        /// The last lost entry.
         through: Lsn,
-        /// The epoch of the segment that they were in, or of the one that follows.
+        /// The epoch of the segment that the lost entries were in, or of the segment that follows.
         epoch: Epoch,
     },
     /// For a long time, no copy of the next entry could be read, although its segment is sealed.
@@ -127,13 +127,13 @@ pub enum ReaderAction {
     Unreadable {
         /// The segment.
         segment: LogSegment,
-        /// Its descriptor.
+        /// The segment's descriptor.
         descriptor: SegmentDescriptor,
     },
     /// The next entry does not exist any more: it was trimmed, or the reader has read entries
     /// before it that are lost. Ends the reader.
     Trimmed {
-        /// The first entry after it that is left.
+        /// The first later entry that still exists.
         first: Lsn,
     },
 }
@@ -153,9 +153,9 @@ const UNREAD_ATTEMPTS: u32 = 9;
 enum ViewState {
     /// The last view is up to date, as far as the reader can tell.
     Current,
-    /// It may have changed.
+    /// The metadata may have changed.
     Outdated,
-    /// It was requested at this time.
+    /// The metadata was requested at this time.
     Requested(Duration),
 }
 
@@ -233,7 +233,7 @@ impl Reader {
             }
             ReaderEvent::GivenUpDisks(disks) => {
                 if self.given_up != disks {
-                    // By then, other disks may have received copies.
+                    // Other disks may have received copies in the meantime.
                     self.lacking.clear();
                     self.given_up = disks;
                 }
@@ -276,7 +276,7 @@ impl Reader {
         }
     }
 
-    /// The metadata may have changed.
+    /// Notes that the metadata may have changed, so that it is read again.
     fn mark_view_outdated(&mut self) {
         if let ViewState::Current = self.view_state {
             self.view_state = ViewState::Outdated;
@@ -356,7 +356,7 @@ impl Reader {
         })
     }
 
-    /// The next entry is in no segment: it does not exist yet, was trimmed, or is lost.
+    /// Handles a next entry that is in no segment: it does not exist yet, was trimmed, or is lost.
     fn outside_segments(&mut self, now: Duration) -> Option<ReaderAction> {
         let gap = self.view.as_ref()?.gap_at(self.next, self.listed());
         self.mark_view_outdated();
@@ -408,7 +408,7 @@ impl Reader {
         ReaderAction::Lost { through, epoch }
     }
 
-    /// Moves on. A disk that lacked the previous entry may have this one.
+    /// Moves on to entry `next`. A disk that lacked the previous entry may have this one.
     fn advance_to(&mut self, next: Lsn) {
         self.next = next;
         self.unread = None;
@@ -442,7 +442,7 @@ impl Reader {
             return false;
         };
         match answer {
-            // Entries that are next are welcome from any log-node.
+            // The next entries in order are accepted from any log-node.
             Answer::Entries(Entries { entries, .. }) if !entries.is_empty() => {
                 entries[0].lsn == self.next
             }
@@ -485,11 +485,11 @@ impl Reader {
                         }
                         self.turn += 1;
                     } else if end.is_some() {
-                        // It was sealed. The metadata names the next segment.
+                        // The segment was sealed. The metadata names the next segment.
                         self.mark_view_outdated();
                     } else if self.empty_answers.is_multiple_of(REFRESH_EVERY) {
-                        // It may have been sealed, or have new entries, without this copy being
-                        // told.
+                        // The segment may have been sealed, or have new entries, without this copy
+                        // being told.
                         self.turn += 1;
                         self.mark_view_outdated();
                     }

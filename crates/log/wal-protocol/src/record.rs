@@ -7,7 +7,8 @@ use crate::{
     entry::Entry,
 };
 
-/// The highest position of an entry or a segment. Every position has a next one.
+/// The highest position of an entry or a segment. It is low enough that the next position never
+/// overflows.
 pub const POSITION_MAX: u64 = u64::MAX / 2;
 /// The highest epoch. The numbers of an epoch's segments begin with the epoch, and must be valid
 /// positions. A promise to a higher epoch would lock out every future writer.
@@ -24,9 +25,9 @@ pub(crate) const NAME_BYTES_MAX: usize = 1024;
 pub struct SegmentOpen {
     /// The epoch that writes the segment.
     pub epoch: Epoch,
-    /// LSN of its first entry.
+    /// LSN of the segment's first entry.
     pub first: Lsn,
-    /// Its holders, including this node.
+    /// The segment's holders, including this node.
     pub copies: Copies,
 }
 
@@ -47,7 +48,7 @@ pub enum NodeRecord {
         log: ChannelId,
         /// The segment.
         segment: LogSegment,
-        /// Its epoch, first entry and holders.
+        /// The segment's epoch, first entry and holders.
         open: SegmentOpen,
     },
     /// The next entry of a segment, from its writer or, under a promise, from a recoverer.
@@ -69,7 +70,7 @@ pub enum NodeRecord {
         log: ChannelId,
         /// The segment.
         segment: LogSegment,
-        /// LSN of its last entry; the one before the first if it has none.
+        /// LSN of the segment's last entry, or the LSN before its first if the segment is empty.
         end: Lsn,
     },
     /// The segment, and all earlier ones, are not needed any more.
@@ -85,16 +86,16 @@ pub enum NodeRecord {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{what} of {size} is more than {max}")]
 pub struct TooLarge {
-    /// What exceeds it.
+    /// What exceeds the limit.
     pub what: &'static str,
-    /// Its value.
+    /// The actual size.
     pub size: u64,
     /// The maximum.
     pub max: u64,
 }
 
 impl NodeRecord {
-    /// Whether it is an entry of a log, rather than a record about a log.
+    /// Whether the record is a log entry, rather than a control record such as a promise.
     #[must_use]
     pub fn is_entry(&self) -> bool {
         matches!(self, Self::Append { .. })
@@ -150,7 +151,7 @@ impl NodeRecord {
         }
     }
 
-    /// The log it concerns.
+    /// The log that the record belongs to.
     #[must_use]
     pub fn log(&self) -> ChannelId {
         match self {

@@ -5,9 +5,9 @@
 //! claim ──► seal ──► decide ──► repair ──► finish
 //! ```
 //!
-//! Any process may run it, any number of times, even concurrently with others. Nothing becomes
-//! visible before the finish, which is one compare-and-set, and a higher epoch supersedes a lower
-//! one at every step. It never gives up after a timeout, but reports what it is waiting for.
+//! Any process may run a recoverer, any number of times, even concurrently with others. Nothing
+//! becomes visible before the final compare-and-set, and a higher epoch supersedes a lower one at
+//! every step. A recoverer never gives up after a timeout, but reports what it is waiting for.
 
 mod decide;
 mod last_segment;
@@ -60,7 +60,7 @@ pub enum RecoverEvent {
     Txn {
         /// The transaction's number.
         id: u64,
-        /// Its outcome.
+        /// The transaction's outcome.
         outcome: TxnOutcome,
     },
     /// A log-node answers.
@@ -81,7 +81,7 @@ pub enum RecoverEvent {
 pub enum RecoverAction {
     /// Send a request to a log-node.
     Send {
-        /// Its name.
+        /// The log-node's name.
         to: Arc<str>,
         /// The request.
         request: Request,
@@ -101,7 +101,7 @@ pub enum RecoverAction {
     Opened(Box<Opened>),
     /// A higher epoch exists: another process recovers or writes the log.
     Overtaken {
-        /// That epoch.
+        /// The higher epoch.
         newer: Epoch,
     },
     /// The metadata contradicts itself, and nothing was changed. An operator must look.

@@ -1,4 +1,4 @@
-//! The rules that are never relaxed. In the simulator's build, each of them can be switched off.
+//! The protocol's safety rules. In the simulator's build, each of them can be switched off.
 //!
 //! With the feature `mutants`, one rule can be broken for the current thread, to test whether the
 //! simulation notices. Without it, as in every product build, [`kept`] always returns `true`.
@@ -15,7 +15,7 @@ macro_rules! rules {
             /// All rules.
             pub const ALL: &[Self] = &[$(Self::$name),*];
 
-            /// Its name, as the simulators accept it.
+            /// The rule's name, as the simulators accept it.
             #[must_use]
             pub fn name(self) -> &'static str {
                 match self {
@@ -39,7 +39,7 @@ rules! {
     PromiseIsDurable = "promise_is_durable",
     /// Only the disk that the descriptor names has authority.
     StorageIdGuard = "storage_id_guard",
-    /// The end is the longest tail with authority.
+    /// A recovered segment ends at the longest tail that an authoritative holder reports.
     LongestTail = "longest_tail",
     /// An entry that cannot be read does not count as absent.
     CorruptIsUnknown = "corrupt_is_unknown",

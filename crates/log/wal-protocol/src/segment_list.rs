@@ -114,9 +114,9 @@ fn stored(view: &LogView) -> impl Iterator<Item = (&LogSegment, &SegmentDescript
     segments.take_while(|(_, descriptor)| descriptor.is_settled())
 }
 
-/// The list extended by the next segments; [`crate::meta::move_to_list`] then makes it the log's
-/// list. `None` if no segment has to move yet, or if `list` is not the one that the view names. If
-/// the view names none, `list` must be empty.
+/// Returns `list` extended by the next segments; [`crate::meta::move_to_list`] then makes it the
+/// log's list. `None` if no segment has to move yet, or if `list` is not the list that the view
+/// names. If the view names none, `list` must be empty.
 #[must_use]
 pub fn extend(view: &LogView, list: &SegmentList) -> Option<SegmentList> {
     let last = list.segments.last_key_value().map(|(segment, _)| *segment);

@@ -1,14 +1,16 @@
 //! The one writer of a log: it numbers entries, sends them to all holders, and acknowledges those
 //! that enough holders have.
 //!
-//! It writes one segment, or two while it moves from one to the next. Such a move is a *roll*; its
-//! reason is that the segment is large or old, or one of its nodes is slow or dead. During a roll,
-//! every entry beyond the old segment's end goes to both segments. From the moment the transaction
-//! is sent until its outcome is known, an entry counts as committed only if it is committed in
-//! both. So a recoverer finds it, whichever way the transaction went, and a roll interrupts neither
-//! appends nor reads, even if the metadata store stops answering in the middle of it. If the new
-//! holders are always a moment behind the old ones, entries start to need both segments a little
-//! earlier. Otherwise the new holders would never have everything that is committed.
+//! The writer writes one segment, or two while it moves from one to the next. Such a move is a
+//! *roll*. It happens when the segment is large or old, or one of its nodes is slow or dead.
+//!
+//! During a roll, every entry beyond the old segment's end goes to both segments. From the moment
+//! the metadata transaction is sent until its outcome is known, an entry counts as committed only
+//! if it is committed in both. So a recoverer finds the entry whichever way the transaction went,
+//! and a roll interrupts neither appends nor reads, even if the metadata store stops answering in
+//! the middle of it. If the new holders are always a moment behind the old ones, entries start to
+//! need both segments a little earlier. Otherwise the new holders would never have everything that
+//! is committed.
 //!
 //! If many entries are in flight and all holders keep up, the old segment ends at the last entry
 //! that was numbered. Later entries go only to the new segment, unless they have to wait there. So
@@ -53,9 +55,9 @@ pub struct WriterOptions {
     pub window_entries: usize,
     /// Approximate maximum size of one append message, in bytes.
     pub batch_bytes: usize,
-    /// Size at which a segment is followed by another, in bytes.
+    /// Size at which the writer rolls to a new segment, in bytes.
     pub segment_bytes: u64,
-    /// Age at which a segment that is not empty is followed by another.
+    /// Age at which the writer rolls from a non-empty segment to a new one.
     pub segment_age: Duration,
     /// Interval between heartbeats.
     pub heartbeat_interval: Duration,
@@ -81,7 +83,7 @@ pub enum WriterEvent {
     Append(AppendRequest),
     /// Asks whether this is still the writer. Answered by [`WriterAction::Confirmed`].
     Confirm {
-        /// Returned with the answer.
+        /// An id that the caller chooses, and gets back with the answer.
         token: u64,
     },
     /// A log-node answers.
@@ -102,14 +104,14 @@ pub enum WriterEvent {
     Txn {
         /// The transaction's number.
         id: u64,
-        /// Its outcome.
+        /// The transaction's outcome.
         outcome: TxnOutcome,
     },
     /// The metadata that was requested.
     View(LogView),
     /// This process itself has taken over the log with a higher epoch.
     Overtaken {
-        /// That epoch.
+        /// The higher epoch.
         newer: Epoch,
     },
     /// Time has passed.
@@ -119,7 +121,7 @@ pub enum WriterEvent {
 /// An entry to append.
 #[derive(Clone, Debug)]
 pub struct AppendRequest {
-    /// Returned with the outcome.
+    /// An id that the caller chooses, and gets back with the outcome.
     pub token: u64,
     /// The payload.
     pub payload: Bytes,
@@ -153,11 +155,12 @@ pub enum WriterAction {
     },
     /// All entries up to this one are committed.
     Committed(Lsn),
-    /// When the question was asked, this was the writer.
+    /// Answers [`WriterEvent::Confirm`]: this was still the log's writer when the confirmation was
+    /// requested.
     Confirmed {
-        /// The token of the question.
+        /// The token of the confirmation request.
         token: u64,
-        /// The last entry that was acknowledged when the question was asked.
+        /// The last entry that was acknowledged when the confirmation was requested.
         committed: Lsn,
     },
     /// A log-node does not have entries that it acknowledged: its disk was replaced, or restored
@@ -186,14 +189,14 @@ pub enum WriterAction {
 /// The outcome of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AppendOutcome {
-    /// It is committed.
+    /// The entry is committed.
     Done {
-        /// Its position.
+        /// The entry's position.
         lsn: Lsn,
     },
-    /// It is not in the log, and never will be.
+    /// The entry is not in the log, and never will be.
     Rejected(AppendRejected),
-    /// It may be in the log, now or later. Only the log itself tells.
+    /// The entry may be in the log, now or later. Only reading the log can tell.
     Unknown,
 }
 
@@ -203,14 +206,14 @@ pub enum AppendRejected {
     /// Another writer has taken over.
     #[error("fenced by epoch {newer}")]
     Fenced {
-        /// Its epoch.
+        /// The new writer's epoch.
         newer: Epoch,
     },
     /// Too many bytes are in flight, or the append followed one that was refused. It may be sent
     /// again.
     #[error("too many bytes are in flight")]
     Busy,
-    /// It is larger than log-nodes accept.
+    /// The entry is larger than log-nodes accept.
     #[error("the entry is larger than log-nodes accept")]
     TooLarge,
     /// The log-nodes lack free space.

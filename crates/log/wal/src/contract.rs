@@ -188,7 +188,7 @@ async fn trimmed_records_are_named_as_such(wal: &impl Wal) {
 
 async fn a_log_that_is_reset_continues_where_it_is_told(wal: &impl Wal) {
     let channel = ChannelId(12);
-    // A new log, then back to positions that it has used.
+    // First reset a new log, then reset it to positions that it has already used.
     for (epoch, after) in [(1, 500), (3, 499)] {
         let reset = with_timeout(wal.reset(channel, Epoch(epoch), Lsn(after))).await;
         let first = reset.expect("reset");

@@ -239,7 +239,7 @@ impl Wal for LocalWal {
         let disk = Arc::clone(&self.disk);
         let dir = files::channel_dir(&self.root, channel);
         let removing = self.blocking(move || {
-            // Waits for its threads.
+            // Dropping the channel waits for its threads.
             drop(open);
             disk.create_dir(&dir).map_err(failed("create", &dir))?;
             for name in disk.list(&dir).map_err(failed("list", &dir))? {
@@ -255,7 +255,8 @@ impl Wal for LocalWal {
 
     fn check_reserve(&self) -> Result<(), AppendError> {
         let reserve = self.options.reserve_bytes;
-        // The kernel answers from memory. A disk that fails is noticed by the append.
+        // This does not block, because the kernel answers from memory. If the disk has failed, the
+        // append notices.
         match self.disk.space(&self.root) {
             Ok(space) if space.free < reserve => {
                 let problem = format!(

@@ -60,11 +60,12 @@ pub struct WriteRecord {
     pub request: Option<(u64, u64)>,
     /// The changes, one entry per shard and partition.
     pub parts: Vec<WritePart<RecordBatch>>,
-    /// Only if `request` comes from a client's idempotency key.
+    /// The data for answering a repeated request. Set only if `request` comes from a client's
+    /// idempotency key.
     pub receipt: Option<Receipt>,
 }
 
-/// What the answer to a repeated request is made of.
+/// The result of a write, logged so that a repeated request gets the same answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Receipt {
     /// A hash of the request, which tells a repetition from another request with the same key.
@@ -123,7 +124,7 @@ pub enum RecordError {
     /// The record has to be read as an [`EncryptedRecord`].
     #[error("an encrypted log record where a plain one is expected")]
     Encrypted,
-    /// An encrypted record was changed.
+    /// An encrypted record failed authentication: it was damaged or tampered with.
     #[error("the log record is damaged")]
     Damaged(#[from] holdfast_crypto::Damaged),
     /// A part's rows are not an Arrow stream.
@@ -140,7 +141,7 @@ pub enum RecordError {
     NotOneBatch {
         /// Index of the part.
         part: usize,
-        /// What they are instead.
+        /// What the stream contains instead of one batch.
         problem: &'static str,
     },
     /// The type of a part's keys is missing or unknown.
@@ -241,8 +242,8 @@ impl Record {
     }
 }
 
-/// What the two records of a drop mean. The catalog says what was dropped, so that a log need not,
-/// and no server writes them.
+/// Returns a write that has a timestamp and changes nothing. `DropPartition` and `DropCollection`
+/// records decode to this. No server writes them, because the catalog records drops.
 fn without_changes(ts: Timestamp, collection: CollectionId) -> Record {
     Record::Write(WriteRecord {
         ts,
@@ -268,7 +269,8 @@ fn decode_write(write: pb::Write) -> Result<WriteRecord, RecordError> {
             partition,
             rows,
             deletes,
-            // No server has ever written or honoured it: a delete concerns all of the shard.
+            // No server has ever written or honoured this field: a delete applies to the whole
+            // shard.
             delete_partition: _,
         } = part;
         Ok(WritePart {

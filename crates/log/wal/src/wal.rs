@@ -73,8 +73,9 @@ pub trait Wal: Send + Sync {
         Err(WalError::Unavailable { problem })
     }
 
-    /// Checks that the log's disk has the free space that it is to leave. Clients' writes are to be
-    /// refused otherwise: the log may have room for them, but what is made of them has none.
+    /// Checks that the log's disk still has its reserve of free space. If not, callers should
+    /// refuse clients' writes: the log may have room for them, but there is none for the files that
+    /// are flushed from them.
     ///
     /// # Errors
     /// [`AppendError::Full`].
@@ -172,17 +173,17 @@ pub type TailStream = BoxStream<'static, Result<WalEntry, WalError>>;
 /// One durable record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WalEntry {
-    /// Its position in the log.
+    /// The record's position in the log.
     pub lsn: Lsn,
-    /// The epoch of the writer that appended it.
+    /// The epoch of the writer that appended the record.
     pub epoch: Epoch,
     /// The bytes that were appended.
     pub payload: Bytes,
 }
 
 impl WalEntry {
-    /// Stands for records that were lost for good. `lsn` is the last of them. It has no payload,
-    /// which no appended record lacks.
+    /// Creates a placeholder for records that were lost for good; `lsn` is the last of them. Its
+    /// payload is empty, unlike that of any appended record.
     #[must_use]
     pub fn lost(lsn: Lsn, epoch: Epoch) -> Self {
         let payload = Bytes::new();
@@ -207,7 +208,7 @@ pub enum AppendError {
     /// Another writer took the channel over.
     #[error("the log is fenced by epoch {newer}")]
     Fenced {
-        /// The epoch of that writer.
+        /// The new writer's epoch.
         newer: Epoch,
     },
     /// The disk is full. The writer stays usable, and appends succeed again once there is free
@@ -232,7 +233,7 @@ pub enum AppendError {
          or keys at a time"
     )]
     TooLarge {
-        /// Its size in bytes.
+        /// The record's size in bytes.
         bytes: usize,
     },
     /// Too few log-nodes answer to tell whether this is still the writer. Nothing was written.
@@ -269,7 +270,7 @@ pub enum WalError {
     /// The channel was already opened with this epoch or a higher one.
     #[error("the log is fenced by epoch {newer}")]
     Fenced {
-        /// The highest epoch that opened it.
+        /// The highest epoch that opened the channel.
         newer: Epoch,
     },
     /// The requested records no longer exist. Earlier ones may be gone as well, and other records
@@ -339,7 +340,7 @@ pub enum WalError {
     Options {
         /// The setting.
         field: &'static str,
-        /// What is wrong with it.
+        /// What is wrong with the setting.
         problem: String,
     },
 }

@@ -140,7 +140,7 @@ impl Journal {
     }
 }
 
-/// Puts a file to use. It is not part of the journal until its name is durable.
+/// Turns a spare file into a journal file. It is not part of the journal until its name is durable.
 pub(super) fn start_file(
     shared: &Shared,
     spares: &Spares,

@@ -23,7 +23,7 @@ use crate::{
     recover::{Records, Recovery, recover},
 };
 
-/// What both ways of opening need.
+/// The inputs for creating a new journal or resuming an existing one.
 struct Opening<'a> {
     disk: Arc<dyn Disk>,
     dir: &'a Path,
@@ -164,7 +164,8 @@ impl Opening<'_> {
             attempt: 0,
         };
         let id = self.identity.identity;
-        // A start has time to fill the file. If the disk is full, `begin` reports it.
+        // At startup there is time to fill the file with zeros. If the disk is full, `start_file`
+        // reports it.
         drop(spares.prepare(1));
         let begun = start_file(&shared, &spares, self.options, &id, &file_start, 0, true);
         let (file, position) = begun.map_err(|e| self.cannot_begin(e))?;
@@ -236,10 +237,11 @@ impl Opening<'_> {
             link: end.link,
         };
         if let Some(last) = end.unrepeated {
-            // The crash tore off the repetition, but later starts rely on it.
+            // The crash tore off the batch that repeats the control records, but later starts rely
+            // on that batch.
             position = repeat_control_records(&newest, last, generation, position).map_err(io)?;
         }
-        // Must be durable before the mark says so.
+        // The batches must be durable before the mark says so.
         newest.file.sync().map_err(io)?;
         let shared = Shared::new(Arc::clone(&self.disk), self.dir, state);
         if end.torn {

@@ -15,7 +15,7 @@ use crate::{
 /// A file is emptied when at most one in this many of its ranges is still needed.
 const SPARSE: u64 = 8;
 
-/// A file of which little is needed, and the blocks where the batches with those entries begin.
+/// A file with few live entries, and the blocks at which the batches with those entries begin.
 type Sparse = (Arc<JournalFile>, BTreeSet<u32>);
 
 impl Journal {
@@ -87,7 +87,7 @@ impl Journal {
                 file = %path,
                 "cannot read what is left of an old journal file: the file is kept"
             );
-            // The file stays, and this process does not try it again.
+            // The file stays, and this process does not try to compact it again.
             let image = self.image();
             if let Some(state_of) = self.shared.state_mut().files.get_mut(&seq) {
                 state_of.pin(&image);

@@ -12,9 +12,9 @@ use crate::{error::AppendError, index::SegmentKey};
 #[derive(Debug)]
 pub(super) struct StagedImage<'a> {
     image: &'a NodeImage,
-    /// Future state of logs with control records.
+    /// The staged state of the logs for which control records were admitted.
     logs: NodeImage,
-    /// Future last entries of segments in all other logs.
+    /// The staged last LSN of each segment, for logs that only got entries.
     tails: BTreeMap<SegmentKey, Lsn>,
 }
 
@@ -75,7 +75,7 @@ impl<'a> StagedImage<'a> {
         Ok(())
     }
 
-    /// Future state of a log.
+    /// Returns the state that a log has once the admitted records are written.
     fn log(&self, log: ChannelId, tails: &BTreeMap<SegmentKey, Lsn>) -> LogImage {
         if let Some(staged) = self.logs.logs.get(&log) {
             return staged.clone();

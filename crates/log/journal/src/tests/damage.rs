@@ -18,7 +18,7 @@ use crate::{Journal, JournalError, Report, error::Loss, stored_identity};
 struct Sample {
     disk: SimDisk,
     model: Model,
-    /// Number of meaningful bytes in each file.
+    /// Length of the used part of each file, in bytes.
     live: BTreeMap<PathBuf, u64>,
 }
 
@@ -128,7 +128,7 @@ fn damage_one(sample: &Sample, file: &Path, byte: u64, xor: u8) {
     is_honest(&journal, &sample.model, &context);
 }
 
-/// The meaningful byte number `place`, counted through all files.
+/// Returns the file and offset of byte number `place`, counted through the used parts of all files.
 fn pick(sample: &Sample, place: u64) -> (PathBuf, u64) {
     let total: u64 = sample.live.values().sum();
     let mut at = place % total;

@@ -100,7 +100,7 @@ impl Run {
                     group.iter().for_each(|r| self.model.apply(r));
                 }
                 Err(AppendError::Full(_)) => self.seen.full += 1,
-                // It followed from a refused group.
+                // This group depended on a group that was refused.
                 Err(AppendError::OutOfOrder(_)) if was_full => {}
                 Err(AppendError::Unknown(_)) => {
                     failed = true;

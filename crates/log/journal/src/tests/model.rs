@@ -74,7 +74,7 @@ pub(super) fn open_segment(log: u32, segment: u64, epoch: u64, first: u64) -> No
     }
 }
 
-/// An entry as earlier versions write it, which new ones must store too.
+/// Returns an append record in the format of earlier versions, which new versions must store too.
 pub(super) fn append(log: u32, segment: u64, lsn: u64, payload: &[u8]) -> NodeRecord {
     let log = ChannelId(log);
     let legacy = LegacyFields {

@@ -1,4 +1,4 @@
-//! A bucket that refuses conditional puts still takes the log.
+//! Log segments can be uploaded to a bucket that refuses conditional puts.
 
 use holdfast_storage::testing::{Fault, FaultyStore};
 

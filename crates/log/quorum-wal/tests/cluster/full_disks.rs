@@ -1,4 +1,5 @@
-//! Log-nodes with full disks: writes are refused, certainly, and continue once there is free space.
+//! Log-nodes with full disks: writes are rejected with a definite outcome, and continue once there
+//! is free space.
 
 use std::time::Duration;
 
@@ -28,7 +29,7 @@ async fn writes_to_full_disks_are_refused_and_leave_nothing() {
     append(&*writer, "before").await;
     let mut written = vec!["before"];
     cluster.set_disks_full(true);
-    // The log-nodes still accept some, until they check their disks.
+    // The log-nodes still accept some appends, until they check their disks.
     let refused = loop {
         match try_append(&*writer, "while it fills").await {
             Ok(_) => written.push("while it fills"),

@@ -44,8 +44,8 @@ async fn lose_two_disks(cluster: &mut Cluster) {
     }
 }
 
-/// Otherwise a reader of the lost records would continue after them, and miss the records that took
-/// their positions.
+/// If positions were reused, a reader of the lost records would continue after them, and miss the
+/// records that took their positions.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_position_is_used_twice() {
     let mut cluster = Cluster::start(3).await;

@@ -225,7 +225,7 @@ async fn sealed_segments_are_uploaded_deleted_read_back_and_trimmed() {
     let mut from = objects.open_segment(LOG, manifest).await.expect("opened");
     while !upload.is_complete() {
         let entries = from.read(upload.next()).await.expect("read");
-        // It may be deleted while it is still being written.
+        // The upload may be deleted while it is still being written.
         if upload.push(entries).await.is_err() {
             break;
         }
@@ -314,7 +314,7 @@ async fn older_segments_are_listed_in_an_object_and_trimmed_there() {
         };
         let list = objects.read_list(LOG, &list_ref.manifest).await;
         if list.is_err() && self::view(&cluster).await.list_ref != view.list_ref {
-            // It was replaced and deleted since the view was read.
+            // The list was replaced and deleted since the view was read.
             return false;
         }
         let list = list.expect("the recorded list exists");
@@ -420,7 +420,7 @@ async fn a_node_whose_disk_failed_is_replaced() {
     }
 }
 
-/// The log is idle, so no segment becomes old or large.
+/// An idle log must leave a draining node, although its segment never rolls because of age or size.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_idle_log_leaves_a_draining_node() {
     let cluster = Cluster::start(4).await;
@@ -521,7 +521,7 @@ async fn an_incomplete_copy_is_never_uploaded() {
             .any(|copy| matches!(copy, CopyState::Short { .. })),
         "{here:?}"
     );
-    // It checks many times, and publishes nothing.
+    // The node runs many maintenance passes, and publishes nothing.
     let mut looks = tokio::time::interval(maintenance_options().pass_interval);
     for _ in 0..30 {
         looks.tick().await;
@@ -562,7 +562,8 @@ async fn damage_on_one_disk_is_found_and_repaired() {
     expect_records(&wal, RECORDS).await;
 }
 
-/// Otherwise all later logs would stay on all disks until these are full.
+/// If a damaged segment stopped the maintenance pass, all later logs would stay on the disks until
+/// these are full.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_stored_segment_only_affects_its_own_log() {
     const NEXT: ChannelId = ChannelId(LOG.0 + 1);
@@ -628,7 +629,7 @@ impl Connect for PanicsOnce {
     }
 }
 
-/// Otherwise the node's disk would fill up without notice.
+/// If a panic ended maintenance, the node's disk would fill up without notice.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn maintenance_continues_after_a_panic() {
     let dir = tempfile::tempdir().expect("a directory");

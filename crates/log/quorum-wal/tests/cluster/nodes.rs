@@ -48,9 +48,9 @@ pub(crate) async fn with_timeout<T>(future: impl Future<Output = T>) -> T {
         .expect("nothing happened")
 }
 
-/// Runs a scenario, which returns how long its decisive step took, until that is less than `limit`.
-/// A step that waits for a timeout is late each time, but the machine does not stall in it three
-/// times in a row.
+/// Runs a scenario up to three times, until the duration that it returns is less than `limit`. A
+/// step that waits for a timeout is slow each time, whereas a busy machine does not stall in it
+/// three times in a row.
 pub(crate) async fn assert_quick(limit: Duration, scenario: impl AsyncFn() -> Duration) {
     let mut times = Vec::new();
     for _ in 0..3 {
@@ -204,7 +204,7 @@ impl Cluster {
                 shutdown, served, ..
             } = running;
             shutdown.trigger();
-            // Its open connections must not delay the end.
+            // The node's open connections must not delay its shutdown.
             with_timeout(served).await.expect("served");
             with_timeout(shutdown.drained(PATIENCE)).await;
         }
@@ -367,7 +367,7 @@ impl Cluster {
         self.start_maintenance_over(i, options, Arc::new(TcpConnect::default()));
     }
 
-    /// The same, with other connections to the log-nodes.
+    /// Like `start_maintenance`, but connects to the log-nodes through `connect`.
     pub(crate) fn start_maintenance_over(
         &self,
         i: usize,

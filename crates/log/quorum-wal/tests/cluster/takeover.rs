@@ -91,7 +91,7 @@ async fn a_writer_that_ends_is_noticed_and_replaced_while_a_zone_is_down() {
     }
 }
 
-/// Returns how long the next writer needs for its first record, while this node is down.
+/// Returns how long the next writer needs for its first record while log-node `lost` is down.
 async fn take_over_without(lost: usize) -> Duration {
     let mut cluster = Cluster::start(3).await;
     let active = cluster.wal().await;
@@ -132,7 +132,8 @@ async fn take_over_without(lost: usize) -> Duration {
     took
 }
 
-/// Entries that are sent again when a connection breaks must not be dropped until the next time.
+/// Entries that are resent when a connection breaks must not be dropped, or the node would get them
+/// only with the next resend.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_log_node_that_is_back_gets_missing_entries_at_once() {
     let mut cluster = Cluster::start(3).await;
@@ -172,7 +173,7 @@ async fn a_silent_writer_is_noticed() {
             let (writer, _) = wal.open_writer(LOG, Epoch(1)).await.expect("open");
             append(&*writer, "before").await;
             opened.send(()).expect("somebody waits");
-            // Its connections stay open, but nothing is sent over them any more.
+            // The writer's connections stay open, but nothing is sent over them any more.
             let _resumed = paused.recv();
             drop(writer);
         });

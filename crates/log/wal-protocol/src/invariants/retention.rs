@@ -23,7 +23,8 @@ pub(super) struct Retention {
 }
 
 impl Invariants {
-    /// Entries up to `upto` are not needed any more: their effects are stored elsewhere.
+    /// Records that entries up to `upto` are not needed any more, because their effects are stored
+    /// elsewhere.
     pub fn released(&mut self, log: ChannelId, upto: Lsn) {
         let retention = &mut self.logs.entry(log).or_default().retention;
         retention.released = retention.released.max(upto);
@@ -77,10 +78,11 @@ impl Invariants {
         Ok(())
     }
 
-    /// A log-node deletes all segments of a log up to and including this one.
+    /// Checks that a log-node may delete all segments of a log up to and including `through`.
     ///
     /// # Errors
-    /// [`Violation`](super::Violation) of 9 if one of them is nowhere else.
+    /// [`Violation`](super::Violation) of invariant 9 if one of the segments is stored nowhere
+    /// else.
     pub fn forgotten(&self, log: ChannelId, through: LogSegment) -> Checked {
         let retention = self.logs.get(&log).map(|facts| &facts.retention);
         let lost = retention.and_then(|retention| retention.on_disks.range(..=through).next());
@@ -93,10 +95,11 @@ impl Invariants {
         Ok(())
     }
 
-    /// A reader was told that the log begins at `first`.
+    /// Checks the answer to a reader that the log begins at `first`.
     ///
     /// # Errors
-    /// [`Violation`](super::Violation) of 9 if it misses entries.
+    /// [`Violation`](super::Violation) of invariant 9 if the reader misses entries that are still
+    /// needed.
     pub fn skipped(&self, log: ChannelId, first: Lsn) -> Checked {
         let released = self.logs.get(&log).map_or(Lsn(0), |f| f.retention.released);
         if first > released.next() {
@@ -106,7 +109,7 @@ impl Invariants {
         Ok(())
     }
 
-    /// These entries were uploaded to object storage as the segment `first..=end`.
+    /// Checks entries that were uploaded to object storage as the segment `first..=end`.
     ///
     /// # Errors
     /// [`Violation`](super::Violation) of 9 or 14.

@@ -21,7 +21,7 @@ pub struct LocalRetention {
 /// A segment on this disk that is also in object storage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LocalCopy {
-    /// When this node learned that.
+    /// When this node learned that the segment is in object storage.
     pub since: Duration,
     /// Approximate size on this disk, in bytes.
     pub bytes: u64,
@@ -63,7 +63,8 @@ pub fn droppable(
                     through.insert(*log, *segment);
                 }
                 Some(stored) => rest.push((*segment, *stored)),
-                // Its size is not known yet, or it is deleted together with those before it.
+                // The segment's size is not known yet, or it is deleted together with the segments
+                // before it.
                 None if goes => {}
                 None => break,
             }

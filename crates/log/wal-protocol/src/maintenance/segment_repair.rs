@@ -25,9 +25,9 @@ pub struct SegmentRepairOptions {
     pub log: ChannelId,
     /// The segment.
     pub segment: LogSegment,
-    /// Its descriptor. It must be sealed.
+    /// The segment's descriptor. The segment must be sealed.
     pub descriptor: SegmentDescriptor,
-    /// The holders that it should have.
+    /// The holders that the segment should have.
     pub copies: Copies,
     /// Approximate maximum size of one message, in bytes.
     pub batch_bytes: usize,
@@ -40,7 +40,7 @@ pub struct SegmentRepairOptions {
 pub enum SegmentRepairEvent {
     /// A log-node answers.
     Reply {
-        /// Its name.
+        /// The log-node's name.
         from: Arc<str>,
         /// The answer.
         reply: Reply,
@@ -56,7 +56,7 @@ pub enum SegmentRepairEvent {
 pub enum SegmentRepairAction {
     /// Send a request to a log-node.
     Send {
-        /// Its name.
+        /// The log-node's name.
         to: Arc<str>,
         /// The request.
         request: Request,
@@ -80,8 +80,8 @@ pub struct SegmentRepair {
     /// When a copy last grew.
     progress: Duration,
     turn: usize,
-    /// The first of the entries requested last. Each copy that receives them answers, and none of
-    /// these answers is a reason to request them again.
+    /// The first LSN of the latest read. Each copy that receives the entries answers, and none of
+    /// these answers must trigger the same read again.
     reading: Option<Lsn>,
     recording: bool,
 }
@@ -116,7 +116,7 @@ impl SegmentRepair {
             SegmentRepairEvent::Reply { from, reply } => self.reply(&from, reply, now),
             SegmentRepairEvent::Txn(_) if !self.recording => Vec::new(),
             SegmentRepairEvent::Txn(TxnOutcome::Applied) => vec![SegmentRepairAction::Done],
-            // It may have been applied: the next plan starts from the metadata.
+            // The transaction may have been applied: the next plan starts from the metadata.
             SegmentRepairEvent::Txn(TxnOutcome::Refused | TxnOutcome::Unknown) => {
                 vec![SegmentRepairAction::Stale]
             }

@@ -1,5 +1,5 @@
-//! What a log-node has on record and the metadata does not. If there is anything, the metadata went
-//! back in time.
+//! Finds facts that a log-node has recorded but the metadata lacks. Any such fact shows that the
+//! metadata went back in time.
 //!
 //! Epochs and ends are recorded in the metadata before log-nodes hear of them, so a disk is never
 //! ahead of it.
@@ -11,7 +11,7 @@ use holdfast_types::{Epoch, LogSegment};
 use super::{LogView, SegmentState};
 use crate::image::LogImage;
 
-/// Something that the metadata must once have had.
+/// A fact on a log-node's disk that the metadata must once have had, and now lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MissingRecord {
     /// This epoch was claimed.

@@ -16,11 +16,12 @@ pub const TXN_SEGMENTS_MAX: usize = 48;
 /// The outcome of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TxnOutcome {
-    /// Its changes were made.
+    /// The transaction's changes were made.
     Applied,
     /// A comparison failed. Nothing was changed.
     Refused,
-    /// It may have been applied, or may still be. Read again before deciding anything.
+    /// The transaction may have been applied, or may still be. Read the metadata again before
+    /// deciding anything.
     Unknown,
 }
 
@@ -79,16 +80,16 @@ pub fn claim(log: ChannelId, view: &LogView, owner: ProcessId, epoch: Epoch) -> 
 /// A segment to open.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewSegment {
-    /// Its number.
+    /// The segment's number.
     pub segment: LogSegment,
-    /// LSN of its first entry.
+    /// LSN of the segment's first entry.
     pub first: Lsn,
-    /// Its holders.
+    /// The segment's holders.
     pub copies: Copies,
 }
 
 impl NewSegment {
-    /// Its descriptor.
+    /// Returns the descriptor of the new segment, written by `epoch`.
     #[must_use]
     pub fn descriptor(&self, epoch: Epoch) -> SegmentDescriptor {
         SegmentDescriptor {
@@ -104,12 +105,12 @@ impl NewSegment {
 /// A segment to seal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentToSeal {
-    /// Its descriptor, as it was read.
+    /// The open segment's descriptor, as it was read from the metadata.
     pub open: SegmentDescriptor,
-    /// LSN of its last entry.
+    /// LSN of the segment's last entry.
     pub end: Lsn,
-    /// Its holders from then on. They differ from the present ones if a recovery had to replace a
-    /// lost holder.
+    /// The segment's holders once it is sealed. They differ from the present ones if a recovery had
+    /// to replace a lost holder.
     pub copies: Copies,
 }
 

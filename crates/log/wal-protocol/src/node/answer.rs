@@ -19,9 +19,9 @@ const READ_BYTES_MAX: usize = 8 << 20;
 
 /// The answer to a read, which may be worth delaying.
 pub(super) enum ReadResult {
-    /// Entries, or the segment's end.
+    /// The answer has entries, or reports the segment's end.
     Ready(NodeAction),
-    /// Neither of them yet.
+    /// There are no entries to return yet, and the segment has not ended.
     Empty(NodeAction),
 }
 
@@ -32,7 +32,7 @@ impl Node {
         inspect: &Inspect,
         now: Duration,
     ) -> Vec<NodeAction> {
-        // Each log once, so that a request cannot ask for an arbitrarily large answer.
+        // Report each log once, so that a request cannot ask for an arbitrarily large answer.
         let logs: BTreeSet<ChannelId> = inspect.logs.iter().copied().collect();
         let inspected = logs.iter().map(|log| {
             let state = match inspect.detail {
@@ -65,7 +65,7 @@ impl Node {
         vec![self.reply(caller, answer)]
     }
 
-    /// The answer that is possible at this moment.
+    /// Answers a read from the node's current state, without waiting.
     pub(super) fn try_read(&self, caller: Caller, read: Read) -> Result<ReadResult, Reject> {
         let trimmed = self.durable.logs.get(&read.log).map(|l| l.trimmed);
         if let Some(through) = trimmed.filter(|t| read.segment <= *t) {

@@ -1,9 +1,9 @@
 //! Entries that are sent again must equal the stored ones.
 //!
-//! That is the normal case, as a segment has one writer, and entries are often sent again to a slow
+//! Resent entries are normally equal, as a segment has one writer, which often resends to a slow
 //! disk. But if the metadata goes back in time and an epoch is claimed twice, two writers fill the
-//! same segment. The second one must not be told that its entries are stored where those of the
-//! first one are.
+//! same segment. The second writer must not be told that its entries are stored where those of the
+//! first are.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -47,12 +47,12 @@ impl RecentChecksums {
         }
     }
 
-    /// The segment accepts no more entries from its writer.
+    /// Drops the checksums of a segment that accepts no more entries from its writer.
     pub(super) fn forget(&mut self, key: Key) {
         self.0.remove(&key);
     }
 
-    /// All segments of a log up to and including this one were trimmed.
+    /// Drops the checksums of a log's trimmed segments, up to and including `through`.
     pub(super) fn trim(&mut self, log: ChannelId, through: LogSegment) {
         self.0
             .retain(|(of, segment), _| *of != log || *segment > through);
@@ -67,11 +67,11 @@ impl RecentChecksums {
 
 /// How sent entries compare with the stored ones.
 enum Comparison {
-    /// None differs.
+    /// No sent entry differs from the stored one.
     Same,
     /// The stored entry at this position is different.
     Different(Lsn),
-    /// From here on, only the disk can tell.
+    /// Entries from this position on must be compared with the disk.
     Unknown(Lsn),
 }
 
@@ -142,7 +142,8 @@ impl Node {
     fn compare(&self, sent: &SentEntries<'_>) -> Comparison {
         let (log, segment) = sent.key;
         let held = self.held(log, segment);
-        // Entries of another writer are refused for that, and those of an unknown segment are new.
+        // There is nothing to compare for entries of another epoch, which are refused anyway, or of
+        // an unknown segment, which are new.
         let Some(held) = held.filter(|held| held.epoch == sent.written_by) else {
             return Comparison::Same;
         };
@@ -200,8 +201,8 @@ impl Node {
         self.request(caller, request, now)
     }
 
-    /// Refuses a sender that is not the writer of what is stored here. It stops when it hears of a
-    /// higher epoch.
+    /// Refuses a sender whose entry differs from the stored one. The answer names a higher epoch,
+    /// which makes the sender stop.
     fn reject_conflict(&self, caller: Caller, sent: &SentEntries<'_>, lsn: Lsn) -> Vec<NodeAction> {
         let (log, segment) = sent.key;
         // `SETTLED` is the highest possible epoch: this must not overflow.

@@ -106,7 +106,7 @@ impl Node {
         &self.durable
     }
 
-    /// Its identity and limits.
+    /// The node's identity and limits.
     #[must_use]
     pub fn options(&self) -> &NodeOptions {
         &self.options
@@ -349,7 +349,7 @@ impl Node {
         let mut bytes = 0;
         let mut sums = Vec::with_capacity(entries.len());
         for entry in entries {
-            // It equals the stored one, as [`Node::check_resent`] has verified.
+            // The entry equals the stored one, as [`Node::check_resent`] has verified.
             if entry.lsn <= len {
                 continue;
             }
@@ -381,8 +381,8 @@ impl Node {
                 return Err(Reject::Full);
             }
             let limit = self.options.pending_bytes_max;
-            // An entry above the limit is accepted if the rest fits. While other logs write, there
-            // is never a moment without other entries.
+            // An entry above the limit is accepted if the other pending entries fit. It can't wait
+            // for an empty queue, which never happens while other logs write.
             let rest = if bytes > limit { 1 } else { bytes };
             if self.unsynced_bytes + rest > limit {
                 return Err(Reject::Busy);

@@ -16,13 +16,13 @@ pub(super) struct Recent {
     bytes: u64,
     /// Entries without gaps, each with its number in the order of arrival. No queue is empty.
     segments: BTreeMap<Key, VecDeque<(u64, Entry)>>,
-    /// The first entry of each segment, by its number.
+    /// The segments, by the arrival number of their oldest cached entry.
     oldest: BTreeMap<u64, Key>,
     arrived: u64,
 }
 
 impl Recent {
-    /// Keeps approximately this many bytes.
+    /// Creates a cache of about `bytes_max` bytes.
     pub(super) fn new(bytes_max: u64) -> Self {
         Self {
             bytes_max,
@@ -58,8 +58,8 @@ impl Recent {
         }
     }
 
-    /// The entries from `from` to `through`, or only the first of them if their payloads exceed
-    /// `bytes_max`. `None` if the first one is not in memory.
+    /// Returns the entries from `from` to `through`, or a prefix of them if their payloads exceed
+    /// `bytes_max`. `None` if entry `from` is not in memory.
     pub(super) fn read(
         &self,
         key: Key,
@@ -81,7 +81,7 @@ impl Recent {
         (!wanted.is_empty()).then_some(wanted)
     }
 
-    /// The segment was sealed at `end`: later entries are not part of the log.
+    /// Records that the segment was sealed at `end`, so that later entries are never returned.
     pub(super) fn end(&mut self, key: Key, end: Lsn) {
         let beyond =
             |entries: &VecDeque<(u64, Entry)>| entries.back().is_some_and(|(_, e)| e.lsn > end);
@@ -91,7 +91,7 @@ impl Recent {
         }
     }
 
-    /// All segments of a log up to and including this one were trimmed.
+    /// Evicts a log's trimmed segments, up to and including `through`.
     pub(super) fn trim(&mut self, log: ChannelId, through: LogSegment) {
         let trimmed = self.segments.range((log, LogSegment(0))..=(log, through));
         for key in trimmed.map(|(key, _)| *key).collect::<Vec<_>>() {

@@ -102,7 +102,7 @@ fn rejected(answer: Option<Answer>) -> Option<Reject> {
     })
 }
 
-/// Such requests must not wait for a disk that will never respond.
+/// Requests that write nothing must not wait for a disk that will never respond.
 #[test]
 fn a_node_with_a_failed_disk_answers_requests_that_need_no_write() {
     let mut node = node();
@@ -135,7 +135,8 @@ fn a_node_with_a_failed_disk_answers_requests_that_need_no_write() {
     assert_eq!(rejected(refused), Some(Reject::ReadOnly));
 }
 
-/// If the journal refused these requests, the node would mistake that for a failed disk.
+/// The node must refuse oversized records itself. If the journal refused them, the node would
+/// mistake that for a failed disk.
 #[test]
 fn only_records_that_no_journal_can_store_are_refused() {
     let mut node = node();
@@ -203,7 +204,7 @@ fn a_log_may_be_sealed_twice_in_one_request() {
     assert_eq!(promises, [Epoch(9), Epoch(9)], "8 came too late");
 }
 
-/// While other logs write, there is never a moment without other entries.
+/// A large entry can't wait for an empty queue, which never happens while other logs write.
 #[test]
 fn an_entry_above_the_limit_is_accepted_while_others_write() {
     let mut node = node();
@@ -238,7 +239,7 @@ fn entries_beyond_a_sealed_end_do_not_count_as_lost() {
     assert_eq!(rejected(refused), Some(Reject::Ended { end: Lsn(5) }));
 }
 
-/// After such a promise, no writer could ever write the log again, as all epochs are below it.
+/// After a promise to an impossibly high epoch, no writer could ever write the log again.
 #[test]
 fn impossible_epochs_are_refused() {
     let mut node = node();
@@ -332,7 +333,7 @@ fn one_way_heartbeat(epoch: Epoch) -> NodeEvent {
     request(WRITER, Ask::Heartbeat(Heartbeat { nonce, at }))
 }
 
-/// A node that has just heard the writer, and at which a standby waits for bad news.
+/// Returns a node that has just heard the writer, and holds a standby's long-poll request about it.
 fn watched_node() -> Node {
     let mut node = node();
     let (given, _) = ask(&mut node, Ask::Append(append(1..=1)));

@@ -15,7 +15,7 @@ const WAITING_MAX: usize = 16_384;
 #[derive(Clone, Debug, Default)]
 pub(super) struct WaitingReads {
     reads: BTreeMap<(ChannelId, Caller), Read>,
-    /// The same reads, by caller.
+    /// An index of the waiting reads by caller.
     callers: BTreeSet<(Caller, ChannelId)>,
     /// Logs with changes that a waiting read may return.
     changed: BTreeSet<ChannelId>,
@@ -53,7 +53,7 @@ impl Node {
         Ok(Vec::new())
     }
 
-    /// A log has changed in a way that waiting reads may see.
+    /// Records that a log has changed in a way that waiting reads may see.
     pub(super) fn mark_changed(&mut self, log: ChannelId) {
         if self.waiting_reads.of(log).next().is_some() {
             self.waiting_reads.changed.insert(log);
@@ -76,7 +76,7 @@ impl Node {
         }
     }
 
-    /// A caller's connection ended, so its reads need no answer.
+    /// Drops the waiting reads of a caller whose connection has ended.
     pub(super) fn drop_waiting_reads(&mut self, caller: Caller) {
         let all = (caller, ChannelId(0))..=(caller, ChannelId(u32::MAX));
         let logs = self.waiting_reads.callers.range(all).map(|(_, log)| *log);

@@ -9,7 +9,7 @@ use holdfast_types::{ChannelId, Epoch};
 
 use super::Caller;
 
-/// What is known about all logs.
+/// When and over which connection the writer of each log was last heard.
 #[derive(Clone, Debug, Default)]
 pub(super) struct WriterActivity {
     /// The last message about each log.
@@ -25,7 +25,7 @@ pub(super) struct LastMessage {
     pub(super) at: Duration,
     /// The writer's connection. `None` for recoverers, whose connections end when they are done.
     by: Option<Caller>,
-    /// That connection has ended.
+    /// Whether the writer's connection has ended.
     pub(super) disconnected: bool,
 }
 
@@ -35,7 +35,7 @@ impl WriterActivity {
         self.logs.get(&log).copied()
     }
 
-    /// The process that has this epoch is alive.
+    /// Records a sign of life from the writer or recoverer of `epoch`.
     pub(super) fn record(
         &mut self,
         log: ChannelId,
@@ -63,8 +63,7 @@ impl WriterActivity {
         }
     }
 
-    /// A connection ended. A writer that used it has exited too, or will come back over another
-    /// one.
+    /// Records that a connection ended. A writer that used it has exited too, or will reconnect.
     pub(super) fn mark_disconnected(&mut self, caller: Caller) {
         let all = (caller, ChannelId(0))..=(caller, ChannelId(u32::MAX));
         for (_, log) in self.callers.range(all) {

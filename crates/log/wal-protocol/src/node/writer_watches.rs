@@ -1,4 +1,5 @@
-//! Questions about writers that wait until there is bad news, so that standbys need not poll.
+//! Long-poll requests about writers, so that standbys need not poll. They are answered when a
+//! writer is silent, disconnects or is replaced.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -7,18 +8,19 @@ use holdfast_types::{ChannelId, Epoch};
 use super::{Caller, NodeAction, machine::Node};
 use crate::messages::{Detail, Inspect};
 
-/// The waiting questions, at most one per caller.
+/// The waiting long-poll requests, at most one per caller.
 #[derive(Clone, Debug, Default)]
 pub(super) struct WriterWatches {
     waiting: BTreeMap<Caller, Watch>,
-    /// None of them is due earlier. Heartbeats only put that off, so they need not update it.
+    /// No request is due before this time. Heartbeats only postpone due times, so they need not
+    /// update it.
     check_at: Option<Duration>,
 }
 
 #[derive(Clone, Debug)]
 struct Watch {
     silence: Duration,
-    /// The logs, and what was promised for each when the question came.
+    /// The watched logs, each with the epoch that was promised when the request arrived.
     promises: BTreeMap<ChannelId, Epoch>,
 }
 
@@ -27,7 +29,7 @@ impl WriterWatches {
         self.waiting.remove(&caller);
     }
 
-    /// Has all questions checked at the end of this step.
+    /// Schedules a check of all waiting requests for the end of the current step.
     pub(super) fn check_soon(&mut self) {
         self.check_at = Some(Duration::ZERO);
     }
@@ -40,7 +42,7 @@ impl Node {
         self.watches.check_at
     }
 
-    /// Answers a question, or keeps it if it asks for that.
+    /// Answers an [`Inspect`] request at once, or keeps it if it is a long poll.
     pub(super) fn inspect_or_watch(
         &mut self,
         caller: Caller,
@@ -63,7 +65,7 @@ impl Node {
         Vec::new()
     }
 
-    /// Answers the questions that are due.
+    /// Answers the long-poll requests that are due.
     pub(super) fn answer_watches(&mut self, now: Duration, actions: &mut Vec<NodeAction>) {
         if self.watches.check_at.is_none_or(|at| now < at) {
             return;
@@ -81,7 +83,7 @@ impl Node {
         }
     }
 
-    /// When a question must be answered if none of its writers is heard again.
+    /// When a long-poll request must be answered if none of its writers is heard again.
     fn due_at(&self, watch: &Watch) -> Duration {
         let due =
             watch

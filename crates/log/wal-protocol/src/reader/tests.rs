@@ -72,7 +72,7 @@ fn a_late_answer_causes_no_further_request() {
     now += Duration::from_millis(50);
     assert_eq!(requests(&reader.step(ReaderEvent::Tick, now)), 0);
     assert_eq!(reader.next(), Lsn(4));
-    // It continues without any further answer.
+    // The reader continues without any further answer.
     now += SECOND;
     assert_eq!(requests(&reader.step(ReaderEvent::Tick, now)), 1);
 }

@@ -10,9 +10,9 @@ use crate::{
 /// What a holder with authority reported after its promise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HolderReport {
-    /// The last entry that it holds intact.
+    /// The last entry that the holder has intact.
     pub certain: Lsn,
-    /// The last entry that it may have had.
+    /// The last entry that the holder may have had before any damage.
     pub possible: Lsn,
 }
 
@@ -62,7 +62,8 @@ mod tests {
     use super::*;
     use crate::testing::{copies, nodes};
 
-    /// `reports`: `certain`, or `certain?possible`, or `-` for none.
+    /// Checks the end that is decided. Each item of `reports` is `certain`, `certain?possible`, or
+    /// `-` for no report.
     #[track_caller]
     fn check(zones: &str, reports: &str, expect: Result<u64, &[usize]>) {
         let report = |w: &str| {

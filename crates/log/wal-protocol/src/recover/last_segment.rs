@@ -101,7 +101,7 @@ impl LastSegment {
         *known = (*known).max(len);
     }
 
-    /// A disk refused a request about `segment`.
+    /// Handles a disk's refusal of a request about `segment`.
     pub(super) fn on_reject(
         &mut self,
         from: &Arc<str>,
@@ -130,8 +130,9 @@ impl LastSegment {
         }
     }
 
-    /// A holder lost entries that it had reported, before they were copied. Nothing was visible yet,
-    /// so the end is determined again. The holder may answer differently when it is asked again.
+    /// Discards the answer of a holder that lost reported entries before they were copied. Nothing
+    /// was visible yet, so the end is determined again. The holder may answer differently when it
+    /// is asked again.
     pub(super) fn discard_reply(&mut self, from: &Arc<str>) {
         let holders = &self.descriptor.copies.holders;
         if let Some(index) = holders.iter().position(|h| h.node == *from) {
@@ -201,7 +202,7 @@ impl LastSegment {
             .iter()
             .zip(holders)
             .map(|(reply, holder)| {
-                // Entries that it received since its answer count as well.
+                // Entries that the holder received since its answer count as well.
                 let len = self.lens.get(&holder.storage).copied();
                 let len = len.unwrap_or(before).max(before);
                 reply.as_ref().map(|at| HolderReport {
@@ -270,7 +271,8 @@ impl LastSegment {
             .suffice((0..self.copies.holders.len()).filter(answers))
     }
 
-    /// Returns to the segment's original holders if enough of them have everything: they came back.
+    /// Returns to the segment's original holders if enough of them have come back and have all
+    /// entries.
     pub(super) fn prefer_original_holders(&mut self) {
         let Some(end) = self.end else {
             return;
@@ -300,7 +302,8 @@ impl LastSegment {
         enough || !kept(Rule::RepairBeforeFinish)
     }
 
-    /// Replaces holders that do not respond by other nodes. Returns whether there are any.
+    /// Replaces holders that do not respond by other nodes. Returns whether a replacement was
+    /// found.
     pub(super) fn replace_lost(
         &mut self,
         log: ChannelId,

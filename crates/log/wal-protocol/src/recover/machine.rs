@@ -126,7 +126,8 @@ impl Recoverer {
         }
     }
 
-    /// Whether it has opened the log, was superseded, or found the metadata contradictory.
+    /// Whether the recoverer has opened the log, was superseded, or found the metadata
+    /// contradictory.
     #[must_use]
     pub fn is_over(&self) -> bool {
         matches!(self.state, State::Done)

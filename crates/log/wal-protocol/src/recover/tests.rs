@@ -131,7 +131,7 @@ impl Recovery {
         self.recoverer.step(event, self.now)
     }
 
-    /// The transaction in these actions is applied.
+    /// Tells the recoverer that the transaction in `actions` was applied.
     #[track_caller]
     fn applied(&mut self, actions: &[RecoverAction]) -> Vec<RecoverAction> {
         let id = actions.iter().find_map(|action| match action {
@@ -157,7 +157,7 @@ impl Recovery {
         self.answer(n, Answer::Sealed(vec![seal_reply(len, 0)]))
     }
 
-    /// The entries that a holder has from `read.from` to `last`.
+    /// Answers a read as holder `n`, with the entries from `read.from` to `last`.
     fn answer_read(&mut self, n: u8, read: Read, last: u64) -> Vec<RecoverAction> {
         let entry = |lsn| Entry::new(LOG, Lsn(lsn), "row".into());
         self.answer(

@@ -22,7 +22,7 @@ struct AvoidedDisk {
 }
 
 impl AvoidedDisks {
-    /// Avoids a disk whose state is that of `peer`.
+    /// Avoids the holder's disk until `until`. `peer` is the holder's last known state.
     pub(super) fn add(&mut self, holder: &CopyHolder, peer: &HolderState, until: Duration) {
         let one = AvoidedDisk {
             holder: holder.clone(),
@@ -33,9 +33,9 @@ impl AvoidedDisks {
         self.0.insert(one.holder.storage, one);
     }
 
-    /// A disk answered a heartbeat and accepts this many bytes; none while it is full. Returns
-    /// whether it had been unavailable for longer than `absence`. In that case it is not avoided
-    /// any more, nor if it was full and has free space again.
+    /// Handles an avoided disk's answer to a heartbeat. `credits` is 0 while the disk is full.
+    /// Returns whether the disk had been unavailable for longer than `absence`. Such a disk is not
+    /// avoided any more, nor is one that was full and has free space again.
     pub(super) fn on_reply(
         &mut self,
         storage: StorageId,
@@ -54,7 +54,7 @@ impl AvoidedDisks {
         was_unavailable
     }
 
-    /// Drops disks whose time has expired.
+    /// Stops avoiding the disks whose time has expired.
     pub(super) fn expire(&mut self, now: Duration) {
         self.0.retain(|_, one| one.until > now);
     }

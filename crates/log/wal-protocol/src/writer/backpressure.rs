@@ -16,7 +16,8 @@ use super::{machine::Writer, target::HolderState};
 const SLOW_BYTES_PER_MS: usize = 32 << 10;
 
 impl Writer {
-    /// Whether the entries that holders lack leave no space for more.
+    /// Whether appends must wait, because the buffer is full of entries that some holder still
+    /// lacks.
     pub(super) fn is_throttled(&self) -> bool {
         let most = self.options.window_bytes as u64 + self.options.lag_bytes_max;
         self.buffered_bytes() >= most

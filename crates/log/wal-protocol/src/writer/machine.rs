@@ -45,8 +45,8 @@ pub struct Writer {
     pub(super) avoided: AvoidedDisks,
     /// An unavailable disk is back, so the next roll need not wait.
     pub(super) has_returned_disk: bool,
-    /// How long complete holders have waited for one that lags, minus the time in which they did
-    /// not.
+    /// How long the up-to-date holders have waited for a lagging one, minus the time in which they
+    /// did not wait.
     pub(super) waited_for_slowest: Duration,
     /// Entries that a holder may still lack. The first one follows `dropped`.
     pub(super) buffer: VecDeque<Buffered>,
@@ -66,7 +66,7 @@ pub struct Writer {
     pub(super) refused_entry: Option<Lsn>,
     /// Since when nothing can be committed because log-nodes lack free space.
     pub(super) full_since: Option<Duration>,
-    /// This has lasted for so long that appends are refused.
+    /// Whether log-nodes have lacked free space for so long that appends are refused.
     pub(super) refuses_appends: bool,
     pub(super) superseded_by: Option<Epoch>,
 }
@@ -198,8 +198,8 @@ impl Writer {
     /// When to call [`Self::step`] with [`WriterEvent::Tick`] next.
     #[must_use]
     pub fn wake_at(&self) -> Duration {
-        // This does not depend on the last heartbeat. Questions send heartbeats too, so with many
-        // of them the time would never come.
+        // Counted from the last tick, not the last heartbeat. Confirmation requests send heartbeats
+        // too, so with many of them the next tick would never come.
         let next = self.ticked_at + self.options.heartbeat_interval;
         if self.committed_sent < self.committed {
             next.min(self.committed_at + SEND_COMMITTED_AFTER)
@@ -219,8 +219,9 @@ impl Writer {
         actions
     }
 
-    /// Whether it waits for nothing: all holders have all entries, and were told that these are
-    /// committed. It then needs ticks only for heartbeats, however early [`Self::wake_at`] is.
+    /// Whether the writer waits for nothing: all holders have all entries, and were told that these
+    /// are committed. An idle writer needs ticks only for heartbeats, however early
+    /// [`Self::wake_at`] is.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         let is_complete =
@@ -232,7 +233,7 @@ impl Writer {
             && self.current.peers.iter().all(is_complete)
     }
 
-    /// Its epoch and segment.
+    /// The writer's epoch and current segment.
     #[must_use]
     pub fn head(&self) -> &LogHead {
         &self.head
@@ -256,13 +257,13 @@ impl Writer {
         fits && self.refused_entry.is_none() && !self.is_throttled()
     }
 
-    /// All entries up to this one are committed.
+    /// Returns the last committed LSN.
     #[must_use]
     pub fn committed(&self) -> Lsn {
         self.committed
     }
 
-    /// Whether it has stepped down.
+    /// Whether the writer has stepped down.
     #[must_use]
     pub fn is_down(&self) -> bool {
         self.superseded_by.is_some()
@@ -300,7 +301,7 @@ impl Writer {
         let passed = now.saturating_sub(self.ticked_at);
         self.ticked_at = now;
         if self.attempts >= ATTEMPTS_MAX {
-            // The next epoch has its own numbers.
+            // The next epoch starts with fresh segment numbers.
             return self.step_down(Epoch(self.head.epoch.0 + 1), actions);
         }
         let lasts = [self.last_in_current(), self.last];
@@ -350,7 +351,7 @@ impl Writer {
         self.committed_at = now;
     }
 
-    /// Acknowledges entries that have become committed, and answers questions.
+    /// Acknowledges entries that have become committed, and answers confirmation requests.
     pub(super) fn advance(&mut self, now: Duration, actions: &mut Vec<WriterAction>) {
         let next = self.committed.next();
         let mut committed = self.current.committed(next);
@@ -444,7 +445,7 @@ impl Writer {
         (index < self.buffer.len()).then_some(index)
     }
 
-    /// The last entry for the segment that is the open one in the metadata.
+    /// The last entry to send to the segment that the metadata names as open.
     pub(super) fn last_in_current(&self) -> Lsn {
         let split_at = self.roll.as_ref().and_then(Roll::split_at);
         split_at.unwrap_or(self.last)

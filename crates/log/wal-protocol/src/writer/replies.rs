@@ -70,7 +70,7 @@ impl Writer {
         }
     }
 
-    /// A disk has confirmed the epoch in heartbeat `nonce`.
+    /// Records that a disk has confirmed the epoch in heartbeat `nonce`.
     fn confirmed_by(
         &mut self,
         from: &Arc<str>,
@@ -92,7 +92,8 @@ impl Writer {
         self.has_returned_disk |= is_back;
     }
 
-    /// Another disk answers for a node, so the one that is meant is not there.
+    /// Marks node `from`'s copies as lost if they were on another disk than `storage`, with which
+    /// the node now answers.
     fn replaced_by(&mut self, from: &Arc<str>, storage: StorageId) {
         for target in self.targets_mut() {
             for (peer, holder) in target.peers.iter_mut().zip(&target.copies.holders) {
@@ -150,7 +151,7 @@ impl Writer {
                 peer.excluded = true;
                 peer.full = true;
             }
-            // Enough other holders accepted it, so only this one lacks it.
+            // Enough other holders accepted the entry, so only this holder lacks it.
             Reject::TooLarge { lsn } if lsn <= committed => peer.excluded = true,
             Reject::TooLarge { lsn } if lsn <= last => {
                 self.refused_entry = Some(self.refused_entry.map_or(lsn, |known| known.min(lsn)));

@@ -320,7 +320,7 @@ impl Writer {
         }
         match outcome {
             TxnOutcome::Applied => self.complete_roll(now, actions),
-            // It may have been refused because it was already applied when it was first sent.
+            // A resent transaction may have been refused because its first attempt was applied.
             TxnOutcome::Refused | TxnOutcome::Unknown => {
                 undecided.asked = now;
                 actions.push(WriterAction::ReadView);

@@ -155,7 +155,7 @@ impl Writer {
                 }
             }
         }
-        // These are asked whether they are back.
+        // Avoided disks get heartbeats too, to find out whether they are back.
         for holder in self.avoided.holders() {
             let is_asked =
                 |t: &Target| t.copies.holders.iter().any(|h| h.storage == holder.storage);

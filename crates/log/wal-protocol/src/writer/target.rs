@@ -23,44 +23,45 @@ pub(super) struct Target {
 /// The state of one holder, as the writer sees it.
 #[derive(Clone, Debug)]
 pub(super) struct HolderState {
-    /// It has answered for this segment.
+    /// Whether the holder has answered for this segment.
     pub(super) opened: bool,
-    /// It has everything up to here on disk.
+    /// The holder has all entries up to this LSN on disk.
     pub(super) durable: Lsn,
     /// Everything up to here was sent, and does not have to be sent again.
     pub(super) sent: Lsn,
-    /// Bytes that may be in flight to it.
+    /// Bytes that may be in flight to the holder.
     pub(super) credits: u64,
-    /// When it last made progress, or had nothing to do.
+    /// When the holder last made progress, or had nothing to do.
     pub(super) progress: Duration,
-    /// When something was last sent to it.
+    /// When something was last sent to the holder.
     pub(super) sent_at: Duration,
-    /// When it was asked to open the segment without sending entries.
+    /// When the holder was asked to open the segment, in a message without entries.
     pub(super) open_asked: Option<Duration>,
-    /// When it last answered.
+    /// When the holder last answered.
     pub(super) last_heard: Duration,
-    /// It receives nothing before this time.
+    /// Nothing is sent to the holder before this time.
     pub(super) paused_until: Duration,
-    /// It cannot be used for this segment any more.
+    /// Whether the holder cannot be used for this segment any more.
     pub(super) excluded: bool,
-    /// It has no free space.
+    /// Whether the holder's disk is full.
     pub(super) full: bool,
-    /// The writer does not keep the entries that it lacks, because it was unavailable or slow for
-    /// too long. It may hold the next segment.
+    /// Whether the writer has stopped keeping the entries that the holder lacks, because the holder
+    /// was unavailable or slow for too long. It may still hold the next segment.
     pub(super) left_behind: bool,
-    /// It was silent and answers again, or it has free space again.
+    /// Whether the holder answers again after a silence, or has free space again.
     pub(super) has_returned: bool,
-    /// It may have lost entries that it acknowledged, so these do not count any more.
+    /// Whether the holder may have lost entries, so that its acknowledgements do not count any
+    /// more.
     lost: bool,
-    /// The entry after which it reported a gap when its entries were last sent again.
+    /// The LSN after which the holder reported the gap that caused the last resend.
     resent_after: Option<Lsn>,
-    /// The highest heartbeat in which it confirmed the epoch.
+    /// The highest heartbeat nonce with which the holder confirmed the epoch.
     pub(super) confirmed: u64,
 }
 
 impl HolderState {
-    /// It answered. Returns whether it was left out because it had been silent for longer than
-    /// `absence`.
+    /// Records an answer of the holder. Returns whether the holder was left behind and is back
+    /// after a silence longer than `absence`.
     pub(super) fn on_reply(&mut self, now: Duration, absence: Duration) -> bool {
         let returns = self.left_behind && now.saturating_sub(self.last_heard) > absence;
         self.has_returned |= returns;
@@ -68,20 +69,20 @@ impl HolderState {
         returns
     }
 
-    /// It reported how much may be in flight to it: nothing while its disk is full.
+    /// Records how many bytes may be in flight to the holder: 0 while its disk is full.
     pub(super) fn on_credits(&mut self, credits: u64) {
         if self.full {
             self.has_returned = credits > 0;
         }
     }
 
-    /// Its disk does not have, or no longer has, what it acknowledged.
+    /// Records that the holder's disk lacks entries that it acknowledged.
     pub(super) fn mark_lost(&mut self) {
         self.excluded = true;
         self.lost = true;
     }
 
-    /// Resends everything that it has not acknowledged.
+    /// Rewinds the send position, so that all unacknowledged entries are sent again.
     pub(super) fn rewind(&mut self) {
         self.sent = self.durable;
         self.resent_after = None;

@@ -41,8 +41,8 @@ fn writer() -> Writer {
     Writer::open(options, opened, Duration::ZERO).0
 }
 
-/// Each strong read asks a question. If questions delayed [`WriterEvent::Tick`], a log whose nodes
-/// were full would accept no writes while it is read.
+/// Each strong read requests a confirmation. If these requests delayed [`WriterEvent::Tick`], a log
+/// whose nodes were full would accept no writes while it is read.
 #[test]
 fn questions_do_not_delay_the_next_tick() {
     let mut writer = writer();
@@ -167,8 +167,8 @@ fn an_entry_that_log_nodes_refuse_for_good_is_answered_with_an_error() {
     };
 }
 
-/// If each node counted as slow, it would be left out, or the log would move to other nodes that
-/// would then count as slow as well.
+/// If a large entry made nodes count as slow, they would be left out, or the log would move to
+/// other nodes that would then count as slow as well.
 #[test]
 fn one_large_entry_does_not_make_a_log_node_slow() {
     let mut writer = writer();
@@ -260,7 +260,7 @@ fn rolling(now: Duration) -> (Writer, LogSegment) {
     (writer, next.expect("another segment is opened"))
 }
 
-/// A holder of this segment has everything up to `lsn`.
+/// Tells the writer that `node` has all entries of the segment up to `lsn`.
 fn holds(
     writer: &mut Writer,
     node: u8,
@@ -427,8 +427,8 @@ fn go_on(writer: &mut Writer, taking: u8, there: u8, time: Range<Duration>) {
     }
 }
 
-/// If it were left out for ten times the patience, the failure of a second log-node in the meantime
-/// would stop the log.
+/// If the node were avoided for ten stall timeouts, the failure of a second log-node in the
+/// meantime would stop the log.
 #[test]
 fn a_log_node_that_was_unavailable_is_used_again_at_once() {
     let check = |segment_bytes, there, copies| {
@@ -444,7 +444,7 @@ fn a_log_node_that_was_unavailable_is_used_again_at_once() {
         go_on(&mut writer, 3, 3, SECOND * 5..SECOND * 6);
         assert_eq!(usable(&writer), copies, "{segment_bytes} {there}");
     };
-    // It is left out of the next segment, or of the rest of this one.
+    // The node is left out of the next segment, or of the rest of this one.
     check(1 << 20, 2, 3);
     check(1 << 30, 2, 3);
     // A node that is only slow has to wait. Otherwise it would be added and dropped repeatedly.
@@ -452,7 +452,7 @@ fn a_log_node_that_was_unavailable_is_used_again_at_once() {
     check(1 << 30, 3, 2);
 }
 
-/// It must not be left out for ten times the patience once it has free space again.
+/// A node that has free space again must not stay avoided for ten stall timeouts.
 #[test]
 fn a_full_log_node_is_used_again_once_it_has_free_space() {
     for segment_bytes in [1 << 20, 1 << 30] {

@@ -1,11 +1,11 @@
 //! Truncates entries that log-nodes do not accept: all uncommitted ones if there is no free space,
 //! or one that is refused permanently and all after it.
 //!
-//! They may be on some disk already, where a recovery would find them. So the transaction of a roll
-//! seals the segment before them; then they are certainly not in the log. The next segment has the
-//! same holders. They are not asked to open it first, because none of them could. Once they have
-//! free space again, or there are others, the writer rolls to a segment that can be opened, and
-//! accepts appends again.
+//! Such entries may be on some disk already, where a recovery would find them. So the transaction
+//! of a roll seals the segment before them; then they are certainly not in the log. The next
+//! segment has the same holders, which are not asked to open it first, because none of them could.
+//! Once they have free space again, or there are other nodes, the writer rolls to a segment that
+//! can be opened, and accepts appends again.
 
 use std::time::Duration;
 
@@ -48,7 +48,7 @@ impl Writer {
             return;
         };
         if refused_entry <= self.committed {
-            // Enough other holders accepted it.
+            // Enough other holders accepted the entry.
             self.refused_entry = None;
             return;
         }
@@ -72,7 +72,8 @@ impl Writer {
         self.send_roll(now, actions);
     }
 
-    /// The segment was sealed before the uncommitted entries, so they are certainly not in the log.
+    /// Rejects the uncommitted entries. The segment was sealed before them, so they are certainly
+    /// not in the log.
     pub(super) fn finish_truncation(&mut self, actions: &mut Vec<WriterAction>) {
         let committed = self.committed;
         while self.buffer.back().is_some_and(|b| b.entry.lsn > committed) {

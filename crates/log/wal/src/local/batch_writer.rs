@@ -42,8 +42,8 @@ impl BatchWriter {
     /// Writes and syncs one batch with as many of `records` as fit into the current file, at least
     /// one. Returns their number. Their LSNs follow [`Self::last`].
     ///
-    /// After [`WriteError::Full`] the log is unchanged. After [`WriteError::Fatal`] this must not
-    /// be used again.
+    /// After [`WriteError::Full`] the log is unchanged. After [`WriteError::Fatal`] the writer must
+    /// not be used again.
     pub(super) fn write(&mut self, epoch: Epoch, records: &[Bytes]) -> Result<usize, WriteError> {
         assert!(epoch >= self.epoch, "epochs never decrease along a log");
         assert!(!records.is_empty(), "a batch has records");

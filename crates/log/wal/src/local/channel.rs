@@ -45,7 +45,7 @@ pub(super) struct Channel {
     batches: Mutex<BatchWriter>,
     /// Held during a takeover, so that only one happens at a time.
     epoch_file: Mutex<EpochFile>,
-    /// Held during a trim.
+    /// The state of file renewal. The lock is held during a trim.
     renewal: Mutex<Renewal>,
     spares: Mutex<SpareWork>,
     spares_wanted: Condvar,
@@ -104,15 +104,15 @@ struct Pending {
     outcome: oneshot::Sender<Result<Lsn, AppendError>>,
 }
 
-/// Trimmed records stay on the disk in the newest file and in recycled ones, for ever if little is
-/// written. A renewal replaces these files.
+/// The state of a renewal, which replaces the newest file and the recycled ones. Without it,
+/// trimmed records would stay in those files for ever if little is written.
 #[derive(Debug)]
 struct Renewal {
-    /// When the last one began.
+    /// When the last renewal began.
     began: Instant,
-    /// Whether it waits for a new spare file.
+    /// Whether a renewal is waiting for a new spare file.
     is_waiting: bool,
-    /// The end of the log at the last one that is complete.
+    /// The last LSN of the log when the last renewal completed.
     last: Option<Lsn>,
 }
 
@@ -210,7 +210,7 @@ impl Channel {
         self.space_freed.notify_waiters();
     }
 
-    /// The state that readers may see, with its changes.
+    /// Returns a watch of the log's progress, for readers.
     pub(super) fn progress(&self) -> watch::Receiver<Progress> {
         self.progress.subscribe()
     }
@@ -341,8 +341,8 @@ impl Channel {
         (lsn, AppendDone::waiting(learn))
     }
 
-    /// Whether this epoch is still the writer. A log that a disk error closed to writes has no
-    /// other writer.
+    /// Checks that `epoch` is still the writer. A disk error that closed the log to writes does not
+    /// change the writer.
     fn confirm(&self, epoch: Epoch) -> Result<(), AppendError> {
         let queue = self.queue();
         if queue.epoch > epoch {

@@ -55,7 +55,8 @@ struct FileSet {
     log: VecDeque<Arc<LogFile>>,
     /// The first LSN of the newest file, according to the marker file `newest-<LSN>`.
     newest_marked: Option<Lsn>,
-    /// Files that begin before this record are removed, not recycled. `None`: all of them.
+    /// Files that begin before this record are removed, not recycled. With `None`, no file is
+    /// recycled.
     recycled_from: Option<Lsn>,
 }
 
@@ -400,7 +401,8 @@ fn parse_marker_name(name: &str) -> Option<Lsn> {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Both values change in single steps, so they are valid even after a panic in another thread.
+    // The guarded values change in single steps, so they are valid even after a panic in another
+    // thread.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

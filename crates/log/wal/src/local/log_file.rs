@@ -28,7 +28,7 @@ pub(super) struct LogFile {
 pub(super) struct Position {
     pub(super) offset: u64,
     pub(super) next: Lsn,
-    /// Epochs never decrease along a log.
+    /// The lowest epoch that the batch may have. Epochs never decrease along a log.
     pub(super) epoch: Epoch,
 }
 

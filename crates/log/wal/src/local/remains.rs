@@ -14,21 +14,21 @@ use crate::wal::WalError;
 /// What is left of a channel's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Remains {
-    /// The highest epoch that has opened it.
+    /// The highest epoch that has opened the log.
     pub epoch: Epoch,
-    /// The position before its first record.
+    /// The position before the log's first record.
     pub before: Lsn,
-    /// Its last record; [`Self::before`] if it has none.
+    /// LSN of the log's last record; [`Self::before`] if the log is empty.
     pub last: Lsn,
 }
 
 impl LocalWal {
-    /// What is left of the log of a channel that this instance has not used yet. A log that was
-    /// never written begins after `covered`: objects have all records up to there, and no position
-    /// may be used twice.
+    /// Reports what is left of the log of a channel that this instance has not used yet. A log that
+    /// was never written begins after `covered`: object storage has all records up to there, and no
+    /// position may be used twice.
     ///
     /// # Errors
-    /// Those of opening a log.
+    /// Fails if the log cannot be opened.
     pub async fn remains(&self, channel: ChannelId, covered: Lsn) -> Result<Remains, WalError> {
         let disk = std::sync::Arc::clone(&self.disk);
         let dir = channel_dir(&self.root, channel);

@@ -31,7 +31,7 @@ struct Run {
     /// All acknowledged records that may not be trimmed, by LSN.
     acknowledged: BTreeMap<u64, (Epoch, Bytes)>,
     last: u64,
-    /// Records with unknown outcome, which may follow.
+    /// Records with unknown outcome, which may follow the acknowledged ones.
     unknown: Vec<(Epoch, Bytes)>,
     trimmed: u64,
     records_made: u64,

@@ -23,14 +23,14 @@ pub struct EncodedRecord {
     bytes: Vec<u8>,
     /// Where the eight bytes of the timestamp are.
     timestamp_at: usize,
-    /// Of a write: the number of its rows, and of the keys in parts without rows.
+    /// For a write, the number of rows and the number of deleted keys in parts without rows.
     counts: (u64, u64),
-    /// Only if it is encrypted.
+    /// Authenticates the timestamp of an encrypted record. `None` if the record is not encrypted.
     signer: Option<Box<TimestampSigner>>,
 }
 
 impl EncodedRecord {
-    /// The record of a write. `request` is its client and sequence number, if it has them.
+    /// Encodes a write. `request` is its client and sequence number, if it has them.
     ///
     /// Costs one copy of the encoded rows.
     #[must_use]
@@ -42,7 +42,8 @@ impl EncodedRecord {
         Self::write_with(collection, request, None, parts, None)
     }
 
-    /// The same for a write that may have an idempotency key, and may be [encrypted](Self::encrypted).
+    /// Like [`Self::write`], for a write that may have an idempotency key, and may be
+    /// [encrypted](Self::encrypted).
     #[must_use]
     pub fn write_with(
         collection: CollectionId,
@@ -83,7 +84,7 @@ impl EncodedRecord {
         Self::encode(&pb::Record { body: Some(body) }, counts, encryption)
     }
 
-    /// The record of an import, whose own timestamp does not count.
+    /// Encodes an import. `import.ts` is ignored, because the timestamp is set later.
     #[must_use]
     pub fn import(import: &ImportRecord) -> Self {
         let parts = import.parts.iter().map(|part| pb::ImportPart {
@@ -110,7 +111,8 @@ impl EncodedRecord {
         }))
     }
 
-    /// The same write or import, encrypted if there is a key. `next_field` is that of its collection.
+    /// Encrypts a write or an import with `key`, or returns it unchanged if `key` is `None`.
+    /// `next_field` is the collection's next unused field id.
     #[must_use]
     pub fn encrypted(self, key: Option<&DataKey>, next_field: FieldId) -> Self {
         let Some(key) = key else {
@@ -137,8 +139,8 @@ impl EncodedRecord {
                 (bytes, Some(Box::new(signer)))
             }
         };
-        // The tag of the body, its length in seven bits a byte, the tag of its first field, which
-        // is the timestamp.
+        // The timestamp is the body's first field. Before it come the body's tag, the body's length
+        // as a varint, and the field's tag.
         let more = |byte: &&u8| **byte >= 0x80;
         let length = 1 + bytes[1..].iter().take_while(more).count();
         let timestamp_at = 1 + length + 1;
@@ -161,12 +163,12 @@ impl EncodedRecord {
         self.bytes.len()
     }
 
-    /// The payload for the log. Copies nothing.
+    /// Fills in the timestamp and returns the payload for the log. Copies nothing.
     #[must_use]
     pub fn with_timestamp(mut self, ts: Timestamp) -> Bytes {
         self.bytes[self.timestamp_at..][..size_of::<u64>()].copy_from_slice(&ts.0.to_le_bytes());
         if let Some(signer) = &self.signer {
-            // The next field, after its tag and its length.
+            // The signature is the field after the timestamp. Skip its tag and its length.
             let at = self.timestamp_at + size_of::<u64>() + 2;
             let tag = signer.tag(ts);
             self.bytes[at..][..tag.len()].copy_from_slice(&tag);

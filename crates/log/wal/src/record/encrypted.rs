@@ -15,12 +15,12 @@ use super::{Receipt, Record, RecordError, decode_receipt, encoded::NO_TIMESTAMP,
 
 /// The first byte of an encrypted write: field 6 of `Record`.
 const WRITE_TAG: u8 = 0x32;
-/// That of an encrypted import: field 7.
+/// The first byte of an encrypted import: field 7 of `Record`.
 const IMPORT_TAG: u8 = 0x3a;
 /// The tag of `record`, the last field of `Encrypted`.
 const RECORD_TAG: u8 = 0x6a;
 
-/// A write or an import that is not decrypted.
+/// An encrypted write or import. Its timestamp, collection and shards are readable without the key.
 #[derive(Clone, Debug)]
 pub struct EncryptedRecord {
     key: KeyId,
@@ -30,7 +30,7 @@ pub struct EncryptedRecord {
 /// The receipt of an [`EncryptedRecord`]. It is small, so it can wait in memory for its key.
 #[derive(Clone, Debug)]
 pub struct EncryptedReceipt {
-    /// The key that decrypts it.
+    /// The id of the key that decrypts the receipt.
     pub key: KeyId,
     associated: Vec<u8>,
     ciphertext: Vec<u8>,
@@ -50,7 +50,8 @@ impl TimestampSigner {
     }
 }
 
-/// The bytes of the encrypted record of a write or an import. Its rows are copied once.
+/// Encrypts a write or an import. Returns the record's bytes and the signer for its timestamp. The
+/// rows are copied once.
 pub(super) fn encrypt(
     key: &DataKey,
     plain: &pb::Record,
@@ -96,7 +97,7 @@ pub(super) fn encrypt(
     message.shards.extend(shards);
     message.partitions.extend(partitions);
 
-    // The last field is encoded here, so that it is encrypted where it stays.
+    // The last field is encoded by hand, so that it can be encrypted in place.
     const GROWS: &str = "a Vec grows";
     let ciphertext = HEADER_BYTES + plain.encoded_len() + TAG_BYTES;
     let size = message.encoded_len() + 1 + length_delimiter_len(ciphertext) + ciphertext;
@@ -144,10 +145,11 @@ fn associated_with_receipt(message: &pb::Encrypted) -> Vec<u8> {
 }
 
 impl EncryptedRecord {
-    /// `None` for a payload that is not encrypted, of which only the first byte is read.
+    /// Parses an encrypted record without decrypting it. Returns `None` if the payload is not
+    /// encrypted, in which case only its first byte is read.
     ///
     /// # Errors
-    /// It is damaged. Malicious bytes cause an error, not a panic.
+    /// Fails if the record is damaged. Malicious bytes cause an error, not a panic.
     pub fn parse(payload: &Bytes) -> Result<Option<Self>, RecordError> {
         if !payload
             .first()
@@ -166,10 +168,10 @@ impl EncryptedRecord {
         }))
     }
 
-    /// Decrypts it with [`Self::key`].
+    /// Decrypts the record. `key` must be the key that [`Self::key`] names.
     ///
     /// # Errors
-    /// Any part of it was changed.
+    /// Fails if any part of the record was changed.
     pub fn decrypt(&self, key: &DataKey) -> Result<Record, RecordError> {
         let message = &*self.message;
         let associated = associated_with_timestamp(self.ts(), &message.record[..HEADER_BYTES]);
@@ -180,19 +182,19 @@ impl EncryptedRecord {
         Ok(record)
     }
 
-    /// The key that decrypts it.
+    /// The id of the key that decrypts the record.
     #[must_use]
     pub fn key(&self) -> KeyId {
         self.key
     }
 
-    /// Its timestamp.
+    /// The record's timestamp.
     #[must_use]
     pub fn ts(&self) -> Timestamp {
         Timestamp(self.message.ts)
     }
 
-    /// Its collection.
+    /// The collection that the record changes.
     #[must_use]
     pub fn collection(&self) -> CollectionId {
         CollectionId(self.message.collection)
@@ -204,7 +206,7 @@ impl EncryptedRecord {
         self.message.client.zip(self.message.sequence)
     }
 
-    /// The shards that it changes.
+    /// The shards that the record changes.
     pub fn shards(&self) -> impl Iterator<Item = ShardId> {
         let collection = self.collection();
         let indexes = self.message.shards.iter();
@@ -216,19 +218,20 @@ impl EncryptedRecord {
         self.message.partitions.iter().copied().map(PartitionId)
     }
 
-    /// Its rows have no field with this id or a higher one.
+    /// An exclusive upper bound on the field ids in the record's rows.
     #[must_use]
     pub fn next_field(&self) -> FieldId {
         FieldId(self.message.next_field)
     }
 
-    /// Of a write: the number of its rows, and of the keys in parts without rows.
+    /// Returns, for a write, the number of rows and the number of deleted keys in parts without
+    /// rows.
     #[must_use]
     pub fn counts(&self) -> (u64, u64) {
         (self.message.rows, self.message.deletes)
     }
 
-    /// Its receipt, if it has one.
+    /// The record's receipt, still encrypted, if it has one.
     #[must_use]
     pub fn receipt(&self) -> Option<EncryptedReceipt> {
         (!self.message.receipt.is_empty()).then(|| EncryptedReceipt {
@@ -238,7 +241,8 @@ impl EncryptedRecord {
         })
     }
 
-    /// What it means for all other collections: a timestamp, and no change.
+    /// Returns a record with the same timestamp and no changes, which is all that readers of other
+    /// collections need.
     #[must_use]
     pub fn for_other_collections(&self) -> Record {
         without_changes(self.ts(), self.collection())
@@ -246,10 +250,10 @@ impl EncryptedRecord {
 }
 
 impl EncryptedReceipt {
-    /// Decrypts it.
+    /// Decrypts the receipt.
     ///
     /// # Errors
-    /// It was changed.
+    /// Fails if the receipt was changed.
     pub fn decrypt(&self, key: &DataKey) -> Result<Receipt, RecordError> {
         let plain = key.decrypt(&self.associated, &self.ciphertext)?;
         Ok(decode_receipt(pb::Receipt::decode(&plain[..])?))

@@ -7,7 +7,8 @@ use holdfast_types::{CollectionId, PartitionId, PkList, Timestamp};
 
 use super::{RecordError, decode_keys};
 
-/// Rows of a bulk import. It means the same as a write of these rows at its timestamp.
+/// The record of a bulk import. It has the same effect as a write of the imported rows at its
+/// timestamp.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ImportRecord {
     /// The record's timestamp, and that of all rows.

@@ -36,19 +36,19 @@ impl EncodedRows {
         Ok(Self { batch, bytes })
     }
 
-    /// The encoding.
+    /// Returns the encoded rows.
     #[must_use]
     pub fn bytes(&self) -> &Bytes {
         &self.bytes
     }
 
-    /// Only the encoding.
+    /// Returns the encoded rows, and drops the decoded batch.
     #[must_use]
     pub fn into_bytes(self) -> Bytes {
         self.bytes
     }
 
-    /// Only the rows.
+    /// Returns the batch of rows, and drops its encoding.
     #[must_use]
     pub fn into_batch(self) -> RecordBatch {
         self.batch
@@ -65,8 +65,8 @@ impl Deref for EncodedRows {
 
 /// Bytes that the values of these rows take.
 ///
-/// Arrow's `get_array_memory_size` counts the whole allocation for each buffer in it. The columns
-/// of decoded rows all lie in one, so it would count that once per column.
+/// Arrow's `get_array_memory_size` counts a buffer's whole allocation. The columns of decoded rows
+/// share one allocation, which it would count once per column.
 #[must_use]
 pub fn rows_bytes(rows: &RecordBatch) -> u64 {
     let columns = rows.columns().iter();
