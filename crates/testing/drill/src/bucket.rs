@@ -10,30 +10,30 @@ use tokio::{
     signal::unix::{SignalKind, signal},
 };
 
-/// The hidden subcommand that runs it.
+/// The hidden subcommand that runs the S3 server.
 pub const WORD: &str = "bucket";
-/// After this signal it answers every request with 503.
+/// The signal that makes the S3 server answer every request with 503.
 pub const BUSY: Signal = Signal::USR1;
-/// After this signal it works normally.
+/// The signal that makes the S3 server work normally again.
 pub const WELL: Signal = Signal::USR2;
 
 /// How long the server waits before it handles a request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Delays {
-    /// For gets, heads and listings.
+    /// The delay of gets, heads and listings.
     pub read: Duration,
-    /// For puts and deletes.
+    /// The delay of puts and deletes.
     pub write: Duration,
 }
 
 impl Delays {
-    /// Typical for S3 within a region.
+    /// Delays that are typical for S3 within a region.
     pub const S3: Self = Self {
         read: Duration::from_millis(63),
         write: Duration::from_millis(100),
     };
 
-    /// Those of a bucket that is further away by this round trip.
+    /// Adds the round trip `more` to both delays, as for a bucket that is further away.
     #[must_use]
     pub fn plus(self, more: Duration) -> Self {
         Self {

@@ -65,7 +65,7 @@ struct Write {
 #[derive(Debug)]
 struct Reading {
     began: usize,
-    /// Minimum and maximum number of rows that were possible at any moment since then.
+    /// Minimum and maximum number of rows that were possible at any moment since the read began.
     rows_min: i64,
     rows_max: i64,
 }

@@ -70,11 +70,12 @@ pub enum KeySource {
 /// How to create a collection.
 #[derive(Clone, Copy, Debug)]
 pub struct CollectionSpec {
-    /// Who generates its primary keys.
+    /// Who generates the collection's primary keys.
     pub keys: KeySource,
     /// Number of shards.
     pub shards: u32,
-    /// Dimension of its vectors. Only [`Client::insert_any`] writes another than the default.
+    /// Dimension of the vectors. Only [`Client::insert_any`] can write a dimension other than the
+    /// default.
     pub dim: usize,
     /// Type of the vector index.
     pub index: &'static str,
@@ -206,7 +207,7 @@ impl Client {
     /// Creates a collection with an index, and loads it.
     ///
     /// # Errors
-    /// The server's error.
+    /// Fails if the server reports an error or does not answer.
     pub async fn create(&mut self, name: &str, spec: CollectionSpec) -> Result<(), ClientError> {
         let create = CreateCollectionRequest {
             collection_name: name.to_owned(),
@@ -247,7 +248,7 @@ impl Client {
     /// The id of a collection. Names of its objects contain it.
     ///
     /// # Errors
-    /// The server's error.
+    /// Fails if the server reports an error or does not answer.
     pub async fn id(&mut self, name: &str) -> Result<i64, ClientError> {
         let request = DescribeCollectionRequest {
             collection_name: name.to_owned(),
@@ -263,7 +264,7 @@ impl Client {
     /// Gives a collection an alias.
     ///
     /// # Errors
-    /// The server's error.
+    /// Fails if the server reports an error or does not answer.
     pub async fn create_alias(&mut self, name: &str, alias: &str) -> Result<(), ClientError> {
         let request = CreateAliasRequest {
             collection_name: name.to_owned(),
@@ -281,7 +282,7 @@ impl Client {
     /// Removes an alias from its collection, which can't be dropped while it has one.
     ///
     /// # Errors
-    /// The server's error.
+    /// Fails if the server reports an error or does not answer.
     pub async fn drop_alias(&mut self, alias: &str) -> Result<(), ClientError> {
         let request = DropAliasRequest {
             alias: alias.to_owned(),
@@ -298,7 +299,7 @@ impl Client {
     /// Drops a collection.
     ///
     /// # Errors
-    /// The server's error.
+    /// Fails if the server reports an error or does not answer.
     pub async fn drop_collection(&mut self, name: &str) -> Result<(), ClientError> {
         let request = DropCollectionRequest {
             collection_name: name.to_owned(),
@@ -315,7 +316,7 @@ impl Client {
     /// Flushes a collection.
     ///
     /// # Errors
-    /// The server's error.
+    /// Fails if the server reports an error or does not answer.
     pub async fn flush(&mut self, name: &str) -> Result<(), ClientError> {
         let request = FlushRequest {
             collection_names: vec![name.to_owned()],
@@ -332,7 +333,7 @@ impl Client {
     /// Inserts rows. Returns their keys.
     ///
     /// # Errors
-    /// The server's error.
+    /// Fails if the server reports an error or does not answer.
     pub async fn insert(
         &mut self,
         name: &str,
@@ -359,10 +360,10 @@ impl Client {
         }
     }
 
-    /// Inserts this many rows with any values and generated keys.
+    /// Inserts `rows` rows with arbitrary values and server-generated keys.
     ///
     /// # Errors
-    /// The server's error.
+    /// Fails if the server reports an error or does not answer.
     pub async fn insert_any(
         &mut self,
         name: &str,
@@ -386,7 +387,7 @@ impl Client {
     /// Replaces rows.
     ///
     /// # Errors
-    /// The server's error.
+    /// Fails if the server reports an error or does not answer.
     pub async fn upsert(&mut self, name: &str, rows: &[Row]) -> Result<(), ClientError> {
         let request = UpsertRequest {
             collection_name: name.to_owned(),
@@ -405,7 +406,7 @@ impl Client {
     /// Deletes rows by key.
     ///
     /// # Errors
-    /// The server's error.
+    /// Fails if the server reports an error or does not answer.
     pub async fn delete(&mut self, name: &str, keys: &[i64]) -> Result<(), ClientError> {
         let request = DeleteRequest {
             collection_name: name.to_owned(),
@@ -443,7 +444,7 @@ impl Client {
     /// All rows that pass the filter, with strong consistency.
     ///
     /// # Errors
-    /// The server's error.
+    /// Fails if the server reports an error or does not answer.
     pub async fn query(&mut self, name: &str, filter: &str) -> Result<Vec<Row>, ClientError> {
         let found = self.query_raw(name, filter, &["id", "serial"]).await?;
         let keys = int_column(&found.fields_data, "id");
@@ -454,7 +455,7 @@ impl Client {
     /// Number of rows, with strong consistency.
     ///
     /// # Errors
-    /// The server's error.
+    /// Fails if the server reports an error or does not answer.
     pub async fn count(&mut self, name: &str) -> Result<u64, ClientError> {
         let found = self.query_raw(name, "", &["count(*)"]).await?;
         let count = int_column(&found.fields_data, "count(*)").and_then(|counts| counts.first());
@@ -465,7 +466,7 @@ impl Client {
     /// The rows nearest to the vector with this serial number, among those that pass the filter.
     ///
     /// # Errors
-    /// The server's error.
+    /// Fails if the server reports an error or does not answer.
     pub async fn search(
         &mut self,
         name: &str,

@@ -23,7 +23,7 @@ pub struct ClientStats {
     pub write_gap: Duration,
     /// Number of reads that failed, and failed again when they were retried.
     pub failed_reads: u64,
-    /// Latencies of all other reads, including a retry.
+    /// Latencies of the reads that succeeded, including any retry.
     pub reads: Latencies,
     /// Latencies of acknowledged writes.
     pub writes: Latencies,

@@ -7,10 +7,10 @@ use tokio::{process::Command, time::Instant};
 
 use crate::{fault::pick_active, member::Member, testbed::Testbed};
 
-/// By how many seconds clocks are wrong, one after the other. From 15 minutes on the bucket refuses
-/// requests, which is the fault of other drills.
+/// The clock offsets that are applied in turn, in seconds. From 15 minutes on, the bucket refuses
+/// requests, which other drills cover.
 const ERRORS: [i32; 2] = [600, -600];
-/// How long each error lasts after the processes have noticed it.
+/// How long each clock offset lasts after the processes have noticed it.
 const WRONG_FOR: Duration = Duration::from_secs(4);
 /// Time for a process to report the error of its clock.
 const NOTICE_MAX: Duration = Duration::from_secs(60);
@@ -18,9 +18,9 @@ const NOTICE_MAX: Duration = Duration::from_secs(60);
 /// Whose clock is wrong.
 #[derive(Clone, Copy, Debug)]
 pub enum WrongClock {
-    /// That of a process that is active in this role jumps.
+    /// The clock of a process that is active in this role jumps.
     Of(&'static str),
-    /// Those of all processes jump.
+    /// The clocks of all processes jump.
     All,
     /// A process of this role is killed, and starts with a wrong clock and without its saved time.
     AtStart(&'static str),
@@ -84,7 +84,8 @@ fn set(member: &Member, seconds: i32) -> anyhow::Result<()> {
     Ok(fs::rename(new, file(member))?)
 }
 
-/// Waits until the processes report this skew. So their clocks are wrong, and their time is not.
+/// Waits until the processes report a skew of `seconds`. That shows that their system clocks are
+/// wrong, while the time that they use is still right.
 async fn until_reported(
     testbed: &mut Testbed,
     victims: &[usize],

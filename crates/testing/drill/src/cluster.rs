@@ -59,7 +59,7 @@ pub struct Setup {
     pub dir: Option<PathBuf>,
     /// The first of consecutive ports; free ones are chosen if `None`.
     pub port_base: Option<u16>,
-    /// Turns everything on: clients log in, and TLS for all connections.
+    /// Turns on authentication of clients, and TLS for all connections.
     pub secure: bool,
     /// Encrypts every database.
     pub encrypted: bool,
@@ -312,7 +312,7 @@ impl Cluster {
     /// Waits until these processes are ready.
     ///
     /// # Errors
-    /// One of them exited, or they are not ready in time.
+    /// Fails if one of the processes exits, or they are not ready in time.
     pub async fn ready(
         &mut self,
         patience: Duration,
@@ -383,7 +383,7 @@ impl Cluster {
         Operator::new(&self.env, self.public_api()?.address(0), self.dir())
     }
 
-    /// Certificates, if everything is on.
+    /// The certificates, if the cluster uses TLS and authentication.
     #[must_use]
     pub fn security(&self) -> Option<&Security> {
         self.env.security.as_ref()
@@ -414,7 +414,7 @@ impl Cluster {
     /// Starts a stopped process. Returns before it is ready.
     ///
     /// # Errors
-    /// It is already running, or a program is missing.
+    /// Fails if the process is already running, or its program is missing.
     pub fn launch(&mut self, at: usize) -> anyhow::Result<()> {
         self.members[at].start(&self.env)
     }
@@ -468,7 +468,7 @@ impl Cluster {
     /// Stops a process and removes it from the cluster.
     ///
     /// # Errors
-    /// It did not stop in time and was killed.
+    /// Fails if the process did not stop in time and was killed.
     pub async fn remove(&mut self, at: usize) -> anyhow::Result<()> {
         let mut member = self.members.remove(at);
         let stopped = member.process.stop(STOP_MAX).await;
@@ -479,7 +479,7 @@ impl Cluster {
     /// Stops all processes, each before those that it needs.
     ///
     /// # Errors
-    /// Some did not stop in time and were killed.
+    /// Fails if some processes did not stop in time and were killed.
     pub async fn stop(&mut self) -> anyhow::Result<()> {
         let mut late = Vec::new();
         let stop_order = |kind: ProcessKind| match kind {
@@ -538,7 +538,7 @@ impl Cluster {
         self.dir.path()
     }
 
-    /// All folders in which its processes write.
+    /// All folders in which the cluster's processes write.
     pub(crate) fn folders(&self) -> Vec<PathBuf> {
         let folders = self.etcd_dir.iter().chain([&self.dir]);
         folders.map(|folder| folder.path().to_owned()).collect()

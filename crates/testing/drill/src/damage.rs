@@ -20,7 +20,7 @@ use crate::{
 
 /// Name of the collection that is damaged.
 const NAME: &str = "damaged";
-/// Number of its rows. Segments of this size get an index.
+/// Number of rows in the damaged collection. Segments of this size get an index.
 const ROWS: i64 = 1_500;
 /// Number of rows per insert and per read.
 const PAGE: usize = 250;
@@ -59,7 +59,7 @@ pub(crate) async fn inject(testbed: &mut Testbed, folder: &str) -> anyhow::Resul
     for file in &files {
         flip_byte(file, fs::metadata(file)?.len() / 2, 0x10)?;
     }
-    // Processes with copies lose them, and their memory too.
+    // Processes that cache the objects lose their copies, both on disk and in memory.
     let readers = testbed
         .cluster
         .indexes_of(|spec| spec.has("query-node") || spec.has("stream-node"));

@@ -5,9 +5,9 @@ use tokio::time::Instant;
 /// A row: its key, and a serial number that no other row ever has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Row {
-    /// Its key.
+    /// The primary key.
     pub key: i64,
-    /// Its serial number.
+    /// The row's unique serial number.
     pub serial: i64,
 }
 
@@ -17,11 +17,11 @@ pub type Change = (i64, Option<i64>);
 /// How a write ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteOutcome {
-    /// It was acknowledged.
+    /// The write was acknowledged.
     Acked,
-    /// It certainly had no effect.
+    /// The write certainly had no effect.
     Rejected,
-    /// It may have taken effect, or may still do so. Writers do not use its keys again.
+    /// The write may have taken effect, or may still do so. Writers do not use its keys again.
     Unknown,
 }
 
@@ -32,7 +32,7 @@ pub enum ReadResult {
     ForKeys {
         /// The keys.
         keys: Vec<i64>,
-        /// Their rows.
+        /// The rows that were found for the keys.
         rows: Vec<Row>,
     },
     /// Some rows; there may be others.
@@ -48,25 +48,25 @@ pub enum ReadResult {
 pub enum Event {
     /// A write is about to be sent.
     WriteBegan {
-        /// The shard of all its rows, if they are in one shard.
+        /// The shard of the write's rows, if they are all in one shard.
         shard: Option<u32>,
-        /// Its changes: all take effect, or none does.
+        /// The write's changes: all take effect, or none does.
         changes: Vec<Change>,
     },
     /// A write was answered or abandoned.
     WriteEnded {
-        /// Its number.
+        /// The write's number.
         write: usize,
-        /// How it ended.
+        /// How the write ended.
         outcome: WriteOutcome,
     },
     /// A strong read is about to be sent.
     ReadBegan,
     /// A read was answered, or abandoned after one retry.
     ReadEnded {
-        /// Its number.
+        /// The read's number.
         read: usize,
-        /// What it returned, if it was answered.
+        /// What the read returned, if it was answered.
         result: Option<ReadResult>,
     },
     /// No request is pending any more, and everything has been read since. Writes that were not

@@ -21,14 +21,13 @@ impl Latencies {
         self.0.len()
     }
 
-    /// Whether there are none.
+    /// Whether no latency was recorded.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The latency that this fraction of all did not exceed; 1 gives the maximum. Zero if there are
-    /// none.
+    /// Returns the `share` quantile of the latencies; 1 gives the maximum. Zero if there are none.
     #[must_use]
     pub fn quantile(&self, share: f64) -> Duration {
         let last = self.0.len().saturating_sub(1);
@@ -56,7 +55,7 @@ impl Latencies {
         alone.count()
     }
 
-    /// Splits into those that ended by `moment`, and the rest.
+    /// Splits the latencies into those of requests that ended by `moment`, and the rest.
     #[must_use]
     pub fn split(self, moment: Instant) -> (Self, Self) {
         let ended = |(began, took): &(Instant, Duration)| *began + *took <= moment;

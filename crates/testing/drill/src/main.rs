@@ -288,7 +288,7 @@ async fn run_clusters(mut setup: Setup, regions: u8) -> anyhow::Result<()> {
             writeln!(std::io::stdout(), "site-{region}")?;
         }
         describe(&cluster)?;
-        // For the next region.
+        // The next region needs the primary's address.
         let primary = cluster.public_api()?.urls().remove(0);
         setup
             .settings

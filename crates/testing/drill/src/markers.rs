@@ -1,4 +1,4 @@
-//! Values that the rows of a drill have, by which files with readable rows are found.
+//! Marker values in the rows of a drill, by which files with unencrypted rows are found.
 
 use std::{
     fs, io,

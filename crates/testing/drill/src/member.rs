@@ -40,9 +40,9 @@ pub enum Port {
 /// The state of a process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum State {
-    /// It is ready.
+    /// The process is ready.
     Ready,
-    /// It is not ready, and why.
+    /// The process is not ready, for this reason.
     NotReady(String),
 }
 
@@ -66,7 +66,7 @@ pub struct ClusterEnv {
     pub objects: ObjectStorage,
     /// Further settings of `holdfast` processes, as environment variables.
     pub settings: Vec<(String, String)>,
-    /// Certificates, if everything is on.
+    /// The certificates, if the cluster uses TLS and authentication.
     pub security: Option<Security>,
 }
 
@@ -99,27 +99,27 @@ impl ClusterEnv {
     }
 }
 
-/// One process, which may not run.
+/// One process of the cluster, whether running or stopped.
 #[derive(Debug)]
 pub struct Member {
-    /// Its name, kind and zone.
+    /// The member's name, kind and zone.
     pub spec: ProcessSpec,
-    /// Its process.
+    /// The operating system process.
     pub process: Process,
-    /// Its data directory.
+    /// The member's data directory.
     pub data: PathBuf,
-    /// Its network namespace, if it has its own.
+    /// The member's network namespace, if it has its own.
     pub namespace: Option<Namespace>,
-    /// Its small disk, if it has one.
+    /// The member's small disk for full-disk faults, if it has one.
     pub disk: Option<Arc<SmallDisk>>,
-    /// The first of its ports.
+    /// The first of the member's consecutive ports.
     pub first_port: u16,
-    /// Its HTTP port.
+    /// The client of the member's HTTP port.
     pub(crate) http: HttpPort,
 }
 
 impl Member {
-    /// Address of one of its ports, as all processes reach it.
+    /// Address of one of the member's ports, as all processes reach it.
     #[must_use]
     pub fn address(&self, port: Port) -> String {
         let host = self.namespace.as_ref().map(|n| n.address.as_str());
@@ -127,10 +127,10 @@ impl Member {
         format!("{}:{port}", host.unwrap_or("127.0.0.1"))
     }
 
-    /// Starts its process. Returns before it is ready.
+    /// Starts the member's process. Returns before it is ready.
     ///
     /// # Errors
-    /// It is already running, or a program is missing.
+    /// Fails if the process is already running, or its program is missing.
     pub fn start(&mut self, env: &ClusterEnv) -> anyhow::Result<()> {
         let command = self.command(env)?;
         self.process.spawn(command)
@@ -175,7 +175,7 @@ impl Member {
         let scheme = env.etcd_scheme();
         let client = format!("{scheme}://{}", self.address(Port::Api));
         let peer = format!("http://{}", self.address(Port::Peer));
-        // Health checks need no certificate there.
+        // Health checks use a port of their own, which needs no certificate.
         let health = format!("http://{}", self.address(Port::Http));
         command
             .args(["--name", &self.spec.name])
@@ -270,7 +270,7 @@ impl Member {
         }
     }
 
-    /// Its metrics.
+    /// Fetches the member's metrics page.
     ///
     /// # Errors
     /// The process does not answer.

@@ -14,20 +14,20 @@ use holdfast_meta_etcd::testing::on_path;
 pub enum Cut {
     /// Both directions.
     Both,
-    /// It receives nothing, but can send.
+    /// The process receives nothing, but can send.
     In,
-    /// It can't send, but receives.
+    /// The process can't send, but receives.
     Out,
 }
 
 /// The peers from which a namespace is cut off.
 #[derive(Clone, Copy, Debug)]
 pub enum CutFrom<'a> {
-    /// All.
+    /// All peers.
     All,
-    /// Only those with these addresses.
+    /// Only the peers with these addresses.
     These(&'a [String]),
-    /// All except those with these addresses.
+    /// All peers except those with these addresses.
     AllBut(&'a [String]),
 }
 
@@ -47,7 +47,7 @@ impl CutFrom<'_> {
 #[derive(Debug)]
 pub struct Switch {
     name: String,
-    /// The first three parts of all addresses in its subnet.
+    /// The first three octets of all addresses in the bridge's subnet.
     subnet: String,
 }
 
@@ -72,7 +72,7 @@ impl Switch {
         Ok(this)
     }
 
-    /// The address of the host in its subnet.
+    /// The host's address in the bridge's subnet.
     fn address(&self) -> String {
         format!("{}.1", self.subnet)
     }
@@ -93,9 +93,9 @@ impl Drop for Switch {
 #[derive(Debug)]
 pub struct Namespace {
     name: String,
-    /// Its network interface at the switch.
+    /// The namespace's network interface at the switch.
     wire: String,
-    /// Its address.
+    /// The namespace's IP address.
     pub address: String,
 }
 

@@ -20,7 +20,7 @@ const LOG_TAIL_LINES: usize = 5;
 /// Runs one process at a time, with one log for all of them. The process is killed on drop.
 #[derive(Debug)]
 pub struct Process {
-    /// Its name.
+    /// The process's name.
     pub name: String,
     /// Log file with the output of this process and of its predecessors.
     pub log: PathBuf,
@@ -28,7 +28,7 @@ pub struct Process {
 }
 
 impl Process {
-    /// Creates it without starting a process.
+    /// Creates a handle without starting a process.
     #[must_use]
     pub fn new(name: String, log: PathBuf) -> Self {
         Self {
@@ -38,10 +38,10 @@ impl Process {
         }
     }
 
-    /// Starts it. Its output goes to the log.
+    /// Starts the process. Its output goes to the log.
     ///
     /// # Errors
-    /// It is already running, or cannot be started.
+    /// Fails if the process is already running, or cannot be started.
     pub fn spawn(&mut self, mut command: Command) -> anyhow::Result<()> {
         ensure!(self.child.is_none(), "{} is already running", self.name);
         let log = File::options().create(true).append(true).open(&self.log)?;
@@ -56,19 +56,19 @@ impl Process {
         Ok(())
     }
 
-    /// Its process id, while it runs.
+    /// The process id, while the process runs.
     #[must_use]
     pub fn id(&self) -> Option<u32> {
         self.child.as_ref()?.id()
     }
 
-    /// Whether it was started and has not been stopped or killed by this program.
+    /// Whether the process was started and has not been stopped or killed by this program.
     #[must_use]
     pub fn is_started(&self) -> bool {
         self.child.is_some()
     }
 
-    /// The last lines of its log.
+    /// The last lines of the process's log.
     #[must_use]
     pub fn log_tail(&self) -> String {
         let log = fs::read(&self.log).unwrap_or_default();
@@ -77,7 +77,7 @@ impl Process {
         lines[lines.len().saturating_sub(LOG_TAIL_LINES)..].join("\n")
     }
 
-    /// Kills it with `kill -9` and waits for it to exit.
+    /// Kills the process with `kill -9` and waits for it to exit.
     ///
     /// # Errors
     /// The operating system reports an error.
@@ -88,11 +88,12 @@ impl Process {
         Ok(())
     }
 
-    /// Stops it with SIGTERM and waits for it to exit. Returns its exit status, or `None` if it was
-    /// not running.
+    /// Stops the process with SIGTERM and waits for it to exit. Returns its exit status, or `None`
+    /// if it was not running.
     ///
     /// # Errors
-    /// It does not exit within `patience` and is killed, or the operating system reports an error.
+    /// Fails if the process does not exit within `patience` and is killed, or the operating system
+    /// reports an error.
     pub async fn stop(&mut self, patience: Duration) -> anyhow::Result<Option<ExitStatus>> {
         if !self.is_started() || self.unexpected_exit()?.is_some() {
             return Ok(None);
@@ -107,7 +108,7 @@ impl Process {
         Ok(Some(ended?))
     }
 
-    /// How it exited, if it did so without being stopped by this program.
+    /// Describes how the process exited, if it did so without being stopped by this program.
     ///
     /// # Errors
     /// The operating system reports an error.
@@ -124,7 +125,7 @@ impl Process {
         Ok(Some(format!("{name} ended with {status}: {said}")))
     }
 
-    /// Pauses it with SIGSTOP. It keeps its connections but does not answer.
+    /// Pauses the process with SIGSTOP. It keeps its connections but does not answer.
     ///
     /// # Errors
     /// The operating system reports an error.
@@ -132,7 +133,7 @@ impl Process {
         self.signal(Signal::STOP)
     }
 
-    /// Resumes it with SIGCONT.
+    /// Resumes the process with SIGCONT.
     ///
     /// # Errors
     /// The operating system reports an error.
@@ -140,10 +141,10 @@ impl Process {
         self.signal(Signal::CONT)
     }
 
-    /// Sends it a signal.
+    /// Sends the process a signal.
     ///
     /// # Errors
-    /// It is not running, or the operating system reports an error.
+    /// Fails if the process is not running, or the operating system reports an error.
     pub fn signal(&self, signal: Signal) -> anyhow::Result<()> {
         let id = i32::try_from(self.id().context("the process is not running")?)?;
         let id = Pid::from_raw(id).context("a process id")?;

@@ -12,7 +12,7 @@ const CTL_TIMEOUT: Duration = Duration::from_secs(60);
 /// this program.
 ///
 /// # Errors
-/// It does not exist.
+/// Fails if the binary does not exist.
 pub fn holdfast_binary() -> anyhow::Result<PathBuf> {
     match std::env::var_os("HOLDFAST_BIN") {
         Some(named) => Ok(named.into()),
@@ -30,7 +30,7 @@ pub(crate) fn holdfast_command() -> anyhow::Result<Command> {
     Ok(command)
 }
 
-/// Keeps settings of `holdfast` in this program's own environment from a command.
+/// Prevents `command` from inheriting `holdfast` settings from this program's environment.
 pub(crate) fn remove_settings(command: &mut Command) {
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("HOLDFAST_") {
@@ -42,7 +42,7 @@ pub(crate) fn remove_settings(command: &mut Command) {
 /// A binary in the build directory of this program.
 ///
 /// # Errors
-/// It does not exist.
+/// Fails if the binary does not exist.
 pub fn built_binary(name: &str) -> anyhow::Result<PathBuf> {
     let own = std::env::current_exe()?;
     let mut candidates = own.ancestors().skip(1).take(2).map(|d| d.join(name));

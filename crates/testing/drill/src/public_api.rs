@@ -36,7 +36,7 @@ impl Interceptor for Login {
     }
 }
 
-/// The proxies of a cluster, and what they ask of clients.
+/// The addresses of a cluster's proxies, with the login and TLS settings that clients need.
 #[derive(Clone, Debug)]
 pub struct PublicApi {
     addresses: Arc<[String]>,
@@ -109,7 +109,7 @@ impl PublicApi {
         Ok(endpoint.connect_timeout(CONNECT_MAX))
     }
 
-    /// The calls over a connection.
+    /// Creates a Milvus client on `channel`.
     pub(crate) fn service(&self, channel: Channel) -> Service {
         MilvusServiceClient::with_interceptor(channel, self.login.clone())
             .max_decoding_message_size(ANSWER_BYTES_MAX)

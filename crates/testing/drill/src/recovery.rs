@@ -1,4 +1,4 @@
-//! Loses what only a recovery or a backup brings back, recovers it with the commands that an operator
+//! Disaster recovery drills. Each destroys data, recovers it with the commands that an operator
 //! uses, and checks what is there afterwards.
 //!
 //! | module    | responsibility                                         |
@@ -33,7 +33,7 @@ use crate::{
 /// Time between two checks of a condition.
 const POLL_EVERY: Duration = Duration::from_millis(50);
 
-/// A loss, or what is done with a backup.
+/// A disaster recovery drill: a kind of data loss, or a use of backups.
 #[derive(Clone, Copy, Debug)]
 pub enum Recovery {
     /// etcd loses its data.
@@ -50,7 +50,7 @@ pub enum Recovery {
     BucketCopied,
     /// Backups are copied while clients are measured.
     BackupUnderLoad,
-    /// A backup becomes another server.
+    /// A new server is created from a backup.
     RestoreElsewhere,
     /// A restore in place is undone.
     RestoreUndo,
@@ -102,8 +102,8 @@ async fn replace_etcd(testbed: &mut Testbed, copies: Option<&Path>) -> anyhow::R
     testbed.until_back(&members).await
 }
 
-/// Runs `holdfast bootstrap`, and starts the processes that are down once it waits for them. Returns
-/// what it says.
+/// Runs `holdfast bootstrap`, and starts the stopped processes once the command waits for them.
+/// Returns the command's output.
 async fn bootstrap(testbed: &mut Testbed, flags: &[&str]) -> anyhow::Result<String> {
     let began = Instant::now();
     let operator = testbed.cluster.operator()?;
@@ -114,7 +114,8 @@ async fn bootstrap(testbed: &mut Testbed, flags: &[&str]) -> anyhow::Result<Stri
             break said?;
         }
         testbed.cluster.restart_exited()?;
-        // Before that, new log-nodes would mistake the empty etcd for another cluster.
+        // Until the bootstrap has written the timeline, new log-nodes would mistake the empty etcd
+        // for another cluster.
         if matches!(etcd.get(TIMELINE).await, Ok(Some(_))) {
             testbed.cluster.launch_stopped()?;
         }

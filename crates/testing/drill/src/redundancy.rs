@@ -82,7 +82,7 @@ fn is_whole(
     let held = held.and_then(|log| log.segments.iter().find(|s| s.segment == segment));
     match (held, descriptor.end()) {
         (Some(held), Some(end)) => held.len_certain >= end,
-        // Its acknowledged records are on two of its holders, and one of those stays.
+        // An open segment's acknowledged records are on two of its holders, and one of those stays.
         (Some(_), None) => true,
         (None, _) => false,
     }

@@ -15,7 +15,7 @@ use crate::{checker::Anomaly, client_stats::ClientStats, drills::Drill, violatio
 pub struct Figures {
     /// What clients noticed before the fault.
     pub before: ClientStats,
-    /// What they noticed from the fault until everything had recovered.
+    /// What clients noticed from the fault until everything had recovered.
     pub noticed: ClientStats,
     /// Time from the repair until all shards accepted writes.
     pub back: Duration,
@@ -75,9 +75,9 @@ impl fmt::Display for Figures {
 pub struct Outcome {
     /// Name of the drill.
     pub name: &'static str,
-    /// Description of its fault.
+    /// Description of the drill's fault.
     pub description: &'static str,
-    /// Why it was skipped, if it was.
+    /// Why the drill was skipped, if it was.
     pub skipped: Option<String>,
     /// Measurements of each injection.
     pub figures: Vec<Figures>,
@@ -135,7 +135,7 @@ impl Outcome {
         self.figures.iter().map(|f| of(&f.noticed)).sum()
     }
 
-    /// As JSON.
+    /// Formats the outcome as JSON.
     #[must_use]
     pub fn to_json(&self) -> Value {
         let mut times = Map::new();

@@ -23,7 +23,8 @@ const QUERY_NODE: &str = "query-3";
 const REPLACED: &str = "query-1";
 /// A new query-node must answer [`READS_MIN`] reads within this time after its start.
 const JOIN_MAX: Duration = Duration::from_secs(30);
-/// More reads than a query-node gets only because another one was late.
+/// Number of reads that show that a query-node is in use. It gets fewer if it only stands in for a
+/// node that was late.
 const READS_MIN: f64 = 20.0;
 /// The metric that counts the reads of a query-node.
 const READS: &str = "holdfast_query_node_reads_total ";

@@ -1,5 +1,5 @@
-//! A cluster with everything on: clients log in, and all connections use TLS, except those to the
-//! bucket and between the members of etcd.
+//! A secure cluster: clients log in, and all connections use TLS, except those to the bucket and
+//! between the members of etcd.
 
 use std::{
     path::{Path, PathBuf},
@@ -14,7 +14,8 @@ use crate::programs::holdfast_binary;
 
 /// The user with whom all clients log in.
 pub(crate) const USER: &str = "root";
-/// Its password. It ends with the cluster, which only this machine reaches.
+/// The password of [`USER`]. It is valid only for the drill's cluster, which only this machine
+/// reaches.
 pub(crate) const PASSWORD: &str = "password-of-a-drill";
 
 /// The certificates of a cluster.

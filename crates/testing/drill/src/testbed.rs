@@ -93,9 +93,9 @@ pub struct Testbed {
     meta: Arc<dyn MetaStore>,
     injected: Instant,
     repaired: Instant,
-    /// Errors that the fault itself found.
+    /// Errors that were found by the code that injects the fault.
     pub(crate) fault_failures: Vec<String>,
-    /// Wrong answers that the fault itself found.
+    /// Wrong answers that were found by the code that injects the fault.
     pub(crate) fault_violations: Violations<Anomaly>,
     /// Further figures of the last injection, by name.
     measured: BTreeMap<&'static str, Value>,
@@ -152,9 +152,10 @@ async fn attempt(drill: &Drill, plan: &Plan, outcome: &mut Outcome) -> anyhow::R
     let cluster = Cluster::start(&setup(drill, plan)).await?;
     let meta = EtcdStore::connect(cluster.etcd()).await?;
     let profile = match drill.fault {
-        // That one measures latencies, which needs many requests.
+        // This drill measures latencies, which needs many requests.
         Fault::Recovery(Recovery::BackupUnderLoad) => plan.profile.clone(),
-        // Only the archive has its rows, and frequent writes show how far that is behind.
+        // Without flushes only the archive has the rows, and frequent writes show how far it is
+        // behind.
         Fault::Recovery(Recovery::RegionLost | Recovery::SecondBucket) => LoadProfile {
             write_every: Duration::from_millis(100),
             flush_every: None,
@@ -366,7 +367,7 @@ impl Testbed {
     /// Waits until every shard has accepted a write that started after `moment`.
     ///
     /// # Errors
-    /// This takes too long.
+    /// Fails if the wait times out.
     pub async fn until_accepted_since(&mut self, moment: Instant) -> anyhow::Result<()> {
         let began = Instant::now();
         while !self.load.accepted_since(moment) {
@@ -383,7 +384,7 @@ impl Testbed {
     /// Waits until every process is ready.
     ///
     /// # Errors
-    /// This takes too long.
+    /// Fails if the wait times out.
     pub async fn until_ready(&mut self) -> anyhow::Result<()> {
         let began = Instant::now();
         loop {
@@ -404,7 +405,7 @@ impl Testbed {
     /// Waits until these processes are ready.
     ///
     /// # Errors
-    /// This takes too long.
+    /// Fails if the wait times out.
     pub async fn until_back(&mut self, members: &[usize]) -> anyhow::Result<()> {
         let began = Instant::now();
         for at in members {
@@ -423,7 +424,7 @@ impl Testbed {
     /// Waits until every record of the log has all its copies.
     ///
     /// # Errors
-    /// This takes too long.
+    /// Fails if the wait times out.
     pub async fn until_redundant(&mut self) -> anyhow::Result<()> {
         let began = Instant::now();
         let security = self.cluster.security().map(Security::peer).transpose()?;

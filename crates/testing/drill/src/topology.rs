@@ -21,22 +21,22 @@ pub enum ProcessKind {
 /// What a process is, and where it runs.
 #[derive(Clone, Debug)]
 pub struct ProcessSpec {
-    /// Its name, unique in the cluster.
+    /// The process's name, unique in the cluster.
     pub name: String,
-    /// Its kind.
+    /// The kind of process.
     pub kind: ProcessKind,
-    /// Its zone, 1 to 3. The bucket has zone 0, which is never cut off.
+    /// The process's zone, 1 to 3. The bucket has zone 0, which is never cut off.
     pub zone: u8,
-    /// Size in bytes of its own small disk, which can be filled. Needs root.
+    /// Size in bytes of the process's own small disk, which a drill can fill. Needs root.
     pub small_disk: Option<u64>,
-    /// Whether a drill can set its clock.
+    /// Whether a drill can set the process's clock.
     pub has_fake_clock: bool,
-    /// How long it delays requests, if it is a bucket.
+    /// How long the process delays requests, if it is an S3 server.
     pub delays: Delays,
 }
 
 impl ProcessSpec {
-    /// Whether it is a `holdfast` process with this role.
+    /// Whether this is a `holdfast` process with `role`.
     #[must_use]
     pub fn has(&self, role: &str) -> bool {
         match self.kind {

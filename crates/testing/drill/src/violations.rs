@@ -10,7 +10,7 @@ const TEXTS_MAX: usize = 50;
 pub struct Violations<V> {
     /// Number of violations by kind.
     pub counts: BTreeMap<V, u64>,
-    /// Descriptions of the first ones.
+    /// Descriptions of the first violations.
     pub texts: Vec<String>,
 }
 

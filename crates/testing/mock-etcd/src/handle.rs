@@ -10,7 +10,7 @@ use crate::{
     state::{Snapshot, State},
 };
 
-/// What goes wrong. By default, nothing does.
+/// The faults to inject. The default has none.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Faults {
     /// There is no leader: requests are refused, watches end, and no lease expires. Afterwards each
@@ -18,7 +18,7 @@ pub struct Faults {
     pub unavailable: bool,
     /// How long a request waits. It takes effect even if its client has given up by then.
     pub delay: Duration,
-    /// How late watches deliver.
+    /// The delay with which watches deliver events.
     pub watch_delay: Duration,
     /// The share of writes that are committed and then answered with a timeout.
     pub lost_replies: f64,
@@ -82,7 +82,7 @@ impl MockEtcd {
     /// Drops all history before the current revision.
     pub fn compact(&self) {
         let keys = &mut self.state.lock().data.keys;
-        // The only error is that it is compacted already.
+        // Compaction fails only if this revision is compacted already.
         drop(keys.compact(keys.revision()));
     }
 

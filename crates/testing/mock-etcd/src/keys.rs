@@ -22,7 +22,7 @@ pub(crate) fn contains(start: &[u8], end: &[u8], key: &[u8]) -> bool {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Keys {
-    /// Oldest first.
+    /// The versions of each key, oldest first.
     versions: BTreeMap<Vec<u8>, Vec<Version>>,
     /// The changes since the last compaction, in order.
     history: Vec<Version>,
@@ -42,7 +42,7 @@ impl Keys {
         self.compacted
     }
 
-    /// The bytes of all versions.
+    /// The total size of all versions, in bytes.
     pub(crate) fn size(&self) -> usize {
         let all = self.versions.values().flatten();
         all.map(|kv| kv.key.len() + kv.value.len()).sum()
@@ -74,7 +74,7 @@ impl Keys {
             .map(|kv| &**kv)
     }
 
-    /// Includes the changes of the running transaction.
+    /// Returns the live keys in a range, including the changes of the running transaction.
     pub(crate) fn current(&self, start: &[u8], end: &[u8]) -> impl Iterator<Item = &PbKeyValue> {
         self.at(start, end, i64::MAX)
     }

@@ -1,4 +1,4 @@
-//! Connections, the calls of the API, and the faults that they meet.
+//! Accepts connections and serves the API's calls, with the injected faults.
 
 use std::{convert::Infallible, future::ready, sync::Arc};
 
@@ -30,7 +30,7 @@ use crate::{
     watch,
 };
 
-/// `--max-request-bytes`.
+/// The default of etcd's `--max-request-bytes`.
 pub(crate) const REQUEST_BYTES_MAX: usize = 3 << 19;
 
 type Answer = BoxFuture<'static, http::Response<Body>>;
@@ -78,7 +78,7 @@ pub(crate) async fn serve(etcd: MockEtcd, listener: TcpListener) {
 #[derive(Clone)]
 struct Connection {
     etcd: MockEtcd,
-    /// The start of the server that accepted it.
+    /// The server's restart count when it accepted the connection.
     start: u64,
 }
 
@@ -189,7 +189,7 @@ impl Connection {
         if delay.is_zero() {
             return ready(run()).boxed();
         }
-        // In its own task, so that it outlives a client that gives up.
+        // The request runs in its own task, so that it outlives a client that gives up.
         let delayed = tokio::spawn(sleep(delay).map(|()| run()));
         delayed
             .map(|done| done.unwrap_or_else(|_| Err(timed_out())))

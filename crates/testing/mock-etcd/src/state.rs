@@ -17,7 +17,7 @@ use crate::{
 
 const CLUSTER_ID: u64 = 0xc1;
 const MEMBER_ID: u64 = 1;
-/// In seconds. etcd derives it from its election timeout.
+/// The minimum time to live of a lease, in seconds. etcd derives it from its election timeout.
 const TTL_MIN: i64 = 2;
 
 /// All that etcd keeps on its disk.
@@ -33,11 +33,12 @@ pub(crate) struct State {
     pub(crate) data: Snapshot,
     pub(crate) faults: Faults,
     pub(crate) streams: BTreeMap<i64, WatchStream>,
-    /// Counts restarts. No connection or request outlives one.
+    /// Counts restarts. No connection or request outlives a restart.
     pub(crate) starts: u64,
     /// Tells the server to look at `starts` and the leases.
     pub(crate) changed: Arc<Notify>,
-    /// Only the server sets them, since the holder of a handle may have another clock.
+    /// When each lease expires. Only the server sets deadlines, since the holder of a handle may
+    /// have another clock.
     deadlines: BTreeMap<i64, Instant>,
     last_id: i64,
 }

@@ -13,7 +13,7 @@ use tonic::Status;
 
 use crate::{keys::contains, state::State};
 
-/// `--max-txn-ops`.
+/// The default of etcd's `--max-txn-ops`.
 const OPERATIONS_MAX: usize = 128;
 
 impl State {
@@ -164,7 +164,8 @@ impl State {
         }
     }
 
-    /// A condition on a range must hold for each key. An absent key has zeros, and no value.
+    /// Evaluates a condition. On a range, it must hold for each key. An absent key has version and
+    /// revisions of zero, and no value.
     fn holds(&self, condition: &PbCompare) -> bool {
         let holds_for = |kv: &PbKeyValue| {
             let order = match &condition.target_union {

@@ -23,7 +23,7 @@ use crate::{
     state::State,
 };
 
-/// `--watch-progress-notify-interval`.
+/// The default of etcd's `--watch-progress-notify-interval`.
 const PROGRESS_EVERY: Duration = Duration::from_secs(600);
 /// The id in answers to progress requests.
 const ALL_WATCHES: i64 = -1;

@@ -19,7 +19,7 @@ pub(crate) const NO_SUCH_KEY: Refusal = Refusal(404, "NoSuchKey");
 const NOT_IMPLEMENTED: Refusal = Refusal(501, "NotImplemented");
 const PRECONDITION_FAILED: Refusal = Refusal(412, "PreconditionFailed");
 const STORAGE_CLASS: &str = "x-amz-storage-class";
-/// For all parts of an upload but the last.
+/// The minimum size of each part of a multipart upload, except the last.
 const PART_BYTES_MIN: usize = 5 << 20;
 const DELETES_MAX: usize = 1_000;
 
@@ -94,7 +94,7 @@ fn parse_range(header: &str, size: usize) -> Option<Range<usize>> {
     (!range.is_empty()).then_some(range)
 }
 
-/// Returns the ETag.
+/// Stores an object and returns its ETag.
 fn put(objects: &mut Objects, request: &Request, bytes: Bytes) -> Result<String, Refusal> {
     // Such a key has no file in the folder of a bucket.
     if request.key.starts_with('/') || request.key.split('/').any(|part| part == "..") {

@@ -1,4 +1,4 @@
-//! The faults that a request meets.
+//! Fault injection for requests.
 
 use std::{future::pending, time::Duration};
 
@@ -12,12 +12,12 @@ use crate::{
 
 const INTERNAL_ERROR: Refusal = Refusal(500, "InternalError");
 
-/// What goes wrong. By default, nothing does.
+/// The faults to inject. The default has none.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Faults {
     /// Every request is answered with 503.
     pub unavailable: bool,
-    /// So many further requests are answered with 503.
+    /// The number of upcoming requests that are answered with 503.
     pub unavailable_for: usize,
     /// No request is answered.
     pub silent: bool,
@@ -31,7 +31,7 @@ pub struct Faults {
     pub lost_replies: f64,
     /// The share of puts that are late.
     pub late_puts: f64,
-    /// How late they are. They land even if their client has given up by then.
+    /// The delay of late puts. They take effect even if their client has given up by then.
     pub late_by: Duration,
     /// How long gets, heads and listings wait.
     pub read_delay: Duration,
@@ -80,7 +80,7 @@ pub(crate) async fn answer(bucket: MockS3, mut request: Request) -> Result<Respo
     let answer = if delay.is_zero() {
         api::answer(&bucket, &request)
     } else {
-        // In its own task, so that it outlives a client that gives up.
+        // The request runs in its own task, so that it outlives a client that gives up.
         let delayed = tokio::spawn(async move {
             sleep(delay).await;
             api::answer(&bucket, &request)

@@ -114,8 +114,8 @@ impl MockS3 {
         self.state.lock().objects.put(key, bytes.into(), None);
     }
 
-    /// Flips a bit in the middle of an object, and keeps its date and ETag. Returns whether there
-    /// was one to flip.
+    /// Flips a bit in the middle of an object, and keeps its date and ETag. Returns `false` if the
+    /// object is missing or empty.
     pub fn damage(&self, key: &str) -> bool {
         self.state.lock().objects.damage(key)
     }
@@ -130,7 +130,7 @@ impl MockS3 {
         self.restore(&Self::new());
     }
 
-    /// The bytes of all objects.
+    /// The total size of all objects, in bytes.
     #[must_use]
     pub fn size(&self) -> u64 {
         let state = self.state.lock();

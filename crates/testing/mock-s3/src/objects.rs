@@ -24,11 +24,11 @@ pub(crate) struct Object {
     pub(crate) size: usize,
     pub(crate) etag: String,
     pub(crate) modified: SystemTime,
-    /// `None` for the standard class.
+    /// The storage class; `None` for the standard class.
     pub(crate) class: Option<String>,
 }
 
-/// Depends only on the bytes, as in S3.
+/// Computes an ETag, which depends only on the object's bytes, as in S3.
 pub(crate) fn etag(bytes: &[u8]) -> String {
     format!("\"{}\"", &blake3::hash(bytes).to_hex()[..32])
 }
@@ -124,7 +124,8 @@ impl Objects {
         object.content = match &self.folder {
             None => Content::Memory(bytes),
             Some(folder) => {
-                // Renamed, so that a kill leaves no partial object.
+                // The file is written under another name and renamed, so that a kill leaves no
+                // partial object.
                 let path = folder.join(key);
                 let staged = folder.with_extension("staged");
                 fs::create_dir_all(path.parent().unwrap_or(folder))

@@ -31,7 +31,7 @@ pub enum Operation {
 pub(crate) struct Request {
     pub(crate) method: Method,
     pub(crate) bucket: String,
-    /// Empty for a request to the bucket.
+    /// The object's key; empty for a request to the bucket itself.
     pub(crate) key: String,
     pub(crate) query: BTreeMap<String, String>,
     pub(crate) headers: HeaderMap,
@@ -98,7 +98,7 @@ impl Request {
     }
 }
 
-/// The bucket and the key.
+/// Splits a request path into the bucket and the key.
 pub(crate) fn split_path(path: &str) -> (String, String) {
     let path = path.trim_start_matches('/');
     let (bucket, key) = path.split_once('/').unwrap_or((path, ""));

@@ -16,7 +16,7 @@ pub(crate) type Fd = c_int;
 pub(crate) const FIRST: Fd = 1 << 24;
 
 pub(crate) enum Kind {
-    /// With the descriptors that have changed since the last wait.
+    /// An epoll set, with the descriptors that have changed since the last wait.
     Epoll(Vec<Fd>),
     EventFd(u64),
     Socket(Box<Socket>),
@@ -31,7 +31,7 @@ pub(crate) struct Registration {
 
 pub(crate) struct Descriptor {
     pub(crate) kind: Kind,
-    /// A duplicate has the same number.
+    /// How often the descriptor was duplicated. A duplicate has the same descriptor number.
     pub(crate) duplicates: u32,
     pub(crate) is_blocking: bool,
     pub(crate) read_timeout: Option<Duration>,
@@ -39,7 +39,7 @@ pub(crate) struct Descriptor {
 }
 
 impl Descriptor {
-    /// The events that it is ready for.
+    /// The epoll events that the descriptor is ready for.
     pub(crate) fn readiness(&self) -> c_int {
         match &self.kind {
             Kind::Epoll(_) | Kind::EventFd(0) => 0,

@@ -1,5 +1,6 @@
-//! Disks. Files are real, so they can be mapped. The simulation dates them, fails their writes, and
-//! remembers what was not synced. Changes of directories and lengths are durable at once.
+//! Simulated disks. Files are real, so they can be mapped. The simulation sets their modification
+//! times, fails their writes, and remembers what was not synced. Changes of directories and lengths
+//! are durable at once.
 
 use std::{
     collections::BTreeMap,
@@ -22,7 +23,7 @@ use crate::{
     kernel::{Kernel, SysResult},
 };
 
-/// The folder of a run, by a name that is the same in each run. Paths appear in messages.
+/// The folder of a run. Its path must be the same in each run, because paths appear in messages.
 pub(crate) const ROOT: &str = "/proc/self/cwd";
 const SYNC_TIME: Duration = Duration::from_micros(500);
 /// A sector is written whole or not at all.
@@ -80,7 +81,7 @@ struct Undo {
 }
 
 pub(crate) struct Inode {
-    /// Shown in place of the real number, which varies.
+    /// The inode number that is reported in place of the real one, which varies between runs.
     pub(crate) number: u64,
     pub(crate) modified: Duration,
     unsynced: Vec<Undo>,
@@ -96,7 +97,7 @@ pub(crate) struct OpenFile {
 #[derive(Default)]
 pub(crate) struct Files {
     pub(crate) open: BTreeMap<Fd, OpenFile>,
-    /// By their real numbers.
+    /// The state of each file, by real inode number.
     inodes: BTreeMap<u64, Inode>,
     numbered: u64,
     /// The sorted entries of each open directory, and how many were read.
@@ -132,11 +133,11 @@ impl Kernel {
         self.inode(real_number).modified = self.wall_clock();
     }
 
-    /// Dates a new file or directory, and its parent.
+    /// Sets the modification time of a new file or directory, and of its parent.
     pub(crate) fn note_created(&mut self, path: &Path) -> SysResult<()> {
         let number = |path: &Path| fs::metadata(path).map(|it| it.ino()).map_err(errno);
         let created = number(path)?;
-        // The real file system reuses numbers.
+        // The real file system reuses inode numbers.
         self.files.inodes.remove(&created);
         self.touch(created);
         if let Some(Ok(parent)) = path.parent().map(number) {

@@ -60,7 +60,7 @@ pub(crate) struct Kernel {
 
 static KERNEL: Mutex<Option<Kernel>> = Mutex::new(None);
 
-/// Creates the kernel. Panics if there is one.
+/// Creates the simulated kernel. Panics if it exists already.
 pub(crate) fn boot(seed: u64, root: PathBuf, trace_file: Option<File>) {
     let mut kernel = KERNEL.lock().unwrap_or_else(PoisonError::into_inner);
     assert!(kernel.is_none(), "a process can run only one simulation");
@@ -85,7 +85,7 @@ pub(crate) fn boot(seed: u64, root: PathBuf, trace_file: Option<File>) {
     });
 }
 
-/// Runs `work` on the kernel. Its own system calls are real.
+/// Runs `work` with the simulated kernel. System calls that `work` makes are real.
 pub(crate) fn with<T>(work: impl FnOnce(&mut Kernel) -> T) -> T {
     unsimulated(|| {
         let mut kernel = KERNEL.lock().unwrap_or_else(PoisonError::into_inner);
@@ -115,7 +115,7 @@ impl Kernel {
         }
     }
 
-    /// A duration within a quarter of `mean`.
+    /// Returns a random duration within 25% of `mean`.
     pub(crate) fn about(&mut self, mean: Duration) -> Duration {
         mean * self.rng.random_range(750..=1250) / 1000
     }

@@ -30,7 +30,8 @@ pub(crate) struct MachineState {
     pub(crate) disk: Disk,
     pub(crate) cores: usize,
     pub(crate) booted: Duration,
-    /// The values are leaked, because callers of `getenv` may keep them.
+    /// The machine's environment variables. The values are leaked, because callers of `getenv` may
+    /// keep them.
     pub(crate) environment: BTreeMap<Vec<u8>, &'static CStr>,
     clock: ClockError,
 }
@@ -60,17 +61,17 @@ impl Machine {
         machine
     }
 
-    /// The name that it was given.
+    /// The machine's name.
     pub fn name(self) -> String {
         self.with(|state| state.name.clone())
     }
 
-    /// The address at which other machines reach it.
+    /// The address at which other machines reach this one.
     pub fn ip(self) -> Ipv4Addr {
         Ipv4Addr::from_bits(FIRST_ADDRESS.to_bits() + self.0 as u32)
     }
 
-    /// The folder that is its disk. The path is the same in each run.
+    /// The folder that serves as the machine's disk. The path is the same in each run.
     pub fn dir(self) -> PathBuf {
         Path::new(ROOT).join(self.name())
     }
@@ -93,7 +94,7 @@ impl Machine {
         self.with(|state| state.environment.insert(key.into(), value));
     }
 
-    /// Sets the number of cores that its processes count when they size their pools.
+    /// Sets the number of cores that the machine's processes see when they size their pools.
     pub fn set_cores(self, cores: usize) {
         self.with(|state| state.cores = cores);
     }
@@ -111,13 +112,13 @@ impl Machine {
         });
     }
 
-    /// Sets how the writes of its processes fare.
+    /// Sets the condition of the machine's disk, such as full, failing or slow.
     pub fn set_disk(self, disk: Disk) {
         self.with(|state| state.disk = disk);
     }
 
-    /// Kills its processes without telling their peers, and undoes some or all of the writes in its
-    /// folder that were not synced. It is up again at once.
+    /// Simulates a power loss: kills the machine's processes without telling their peers, and
+    /// undoes some or all unsynced writes in its folder. The machine is up again at once.
     ///
     /// # Panics
     /// If the real files can't be changed.

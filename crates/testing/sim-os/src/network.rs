@@ -17,7 +17,7 @@ use crate::{
     kernel::{self, Event, Kernel, SysResult},
 };
 
-/// The latency of a link that was not set.
+/// The default latency of a link.
 const LATENCY: Duration = Duration::from_micros(200);
 const EPHEMERAL_PORTS: Range<u16> = 32768..61000;
 
@@ -26,7 +26,7 @@ const EPHEMERAL_PORTS: Range<u16> = 32768..61000;
 pub enum Link {
     /// Packets arrive after about this time.
     Up(Duration),
-    /// Packets arrive when it is up again, as if they were retransmitted.
+    /// Packets are held until the link is up again, as if they were retransmitted.
     Down,
 }
 
@@ -66,7 +66,7 @@ enum Packet {
 
 enum State {
     Unconnected,
-    /// With the connections that wait to be accepted.
+    /// A listening socket, with the connections that wait to be accepted.
     Listening(VecDeque<Fd>),
     Connected,
     Failed(c_int),
@@ -81,7 +81,8 @@ pub(crate) struct Peer {
 
 pub(crate) struct Socket {
     machine: Machine,
-    /// `None` for the far end of a connection that has not reached a listener yet.
+    /// The process that owns the socket. `None` for the far end of a connection that has not
+    /// reached a listener yet.
     owner: Option<Process>,
     pub(crate) address: SocketAddrV4,
     pub(crate) peer: Option<Peer>,
@@ -123,7 +124,8 @@ impl Socket {
         }
     }
 
-    /// Fails with `EAGAIN` until it is connected, and with its error once it has failed.
+    /// Fails with `EAGAIN` until the socket is connected, and with the socket's error once it has
+    /// failed.
     pub(crate) fn check_connected(&self) -> SysResult<()> {
         match self.state {
             State::Connected => Ok(()),
@@ -271,7 +273,7 @@ impl Kernel {
         self.now + self.about(latency)
     }
 
-    /// Sends a packet to the peer of this socket. One that is gone answers with a reset.
+    /// Sends a packet to the peer of this socket. A peer that is gone answers with a reset.
     fn transmit(&mut self, fd: Fd, packet: Packet) {
         let Ok((machine, Some(peer))) = self.socket(fd).map(|it| (it.machine, it.peer)) else {
             return;

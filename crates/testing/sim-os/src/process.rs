@@ -16,7 +16,7 @@ use crate::{
     scheduler::ThreadId,
 };
 
-/// The stack of a main thread. Futures are large in debug builds.
+/// The stack size of a main thread. Futures are large in debug builds.
 pub(crate) const STACK_BYTES: usize = 32 << 20;
 /// The exit codes that a shell reports after `kill -9`, and after a panic.
 const KILLED: i32 = 128 + libc::SIGKILL;
@@ -30,12 +30,12 @@ pub(crate) struct ProcessState {
     pub(crate) name: String,
     pub(crate) machine: Machine,
     pub(crate) exit_code: Option<i32>,
-    /// If it is paused: its threads that could run.
+    /// While the process is paused, the threads that are ready to run. Otherwise `None`.
     pub(crate) paused: Option<Vec<ThreadId>>,
     is_terminated: bool,
     stdout: Vec<u8>,
     stderr: Vec<u8>,
-    /// Tasks that wait for its end, or for SIGTERM.
+    /// Tasks that wait for the process to exit or to receive SIGTERM.
     wakers: Vec<Waker>,
 }
 
@@ -68,33 +68,33 @@ impl Process {
         kernel::with(|kernel| kernel.process())
     }
 
-    /// The machine that it runs on.
+    /// The machine that the process runs on.
     pub fn machine(self) -> Machine {
         self.with(|state| state.machine)
     }
 
-    /// Ends it as `kill -9` does: no destructor runs. Its memory is not freed.
+    /// Ends the process as `kill -9` does: no destructor runs. Its memory is not freed.
     pub fn kill(self) {
         self.end(KILLED);
     }
 
-    /// Sends it SIGTERM, which completes [`Process::terminated`].
+    /// Sends the process SIGTERM, which completes [`Process::terminated`].
     pub fn terminate(self) {
         self.with(|state| state.is_terminated = true);
         self.notify();
     }
 
-    /// Waits until it has received SIGTERM.
+    /// Waits until the process has received SIGTERM.
     pub async fn terminated(self) {
         self.until(|state| state.is_terminated.then_some(())).await;
     }
 
-    /// Stops its threads, as SIGSTOP does. Its sockets go on receiving.
+    /// Stops the process's threads, as SIGSTOP does. Its sockets go on receiving.
     pub fn pause(self) {
         self.with(|state| _ = state.paused.get_or_insert_default());
     }
 
-    /// Lets its threads continue.
+    /// Lets the threads of a paused process continue.
     pub fn resume(self) {
         kernel::with(|kernel| {
             for thread in kernel.processes[self.0].paused.take().unwrap_or_default() {
@@ -103,22 +103,22 @@ impl Process {
         });
     }
 
-    /// Its exit code, if it has ended.
+    /// The exit code, if the process has ended.
     pub fn exit_code(self) -> Option<i32> {
         self.with(|state| state.exit_code)
     }
 
-    /// Waits for its exit code.
+    /// Waits for the process to end, and returns its exit code.
     pub async fn wait(self) -> i32 {
         self.until(|state| state.exit_code).await
     }
 
-    /// What it has written to standard output.
+    /// What the process has written to standard output.
     pub fn stdout(self) -> String {
         self.with(|state| String::from_utf8_lossy(&state.stdout).into_owned())
     }
 
-    /// What it has written to standard error.
+    /// What the process has written to standard error.
     pub fn stderr(self) -> String {
         self.with(|state| String::from_utf8_lossy(&state.stderr).into_owned())
     }
@@ -146,7 +146,8 @@ impl Process {
         self.notify();
     }
 
-    /// Wakers make system calls, so they are called outside the kernel.
+    /// Wakes the tasks that wait for this process. Wakers make system calls, so they are called
+    /// outside the kernel.
     fn notify(self) {
         let wakers = self.with(|state| mem::take(&mut state.wakers));
         wakers.into_iter().for_each(Waker::wake);

@@ -89,7 +89,8 @@ pub(crate) fn sleep(duration: Duration) {
 
 pub(crate) fn wait_for_turn(turn: &AtomicU32) {
     take_turn(turn);
-    // Otherwise it would free its stack and heap at an unknown time, and later addresses would vary.
+    // Join the exiting thread. Otherwise it would free its stack and heap at an unknown time, and
+    // later addresses would vary.
     if let Some(thread) = kernel::with(|kernel| kernel.exiting.take()) {
         join_real(thread);
     }

@@ -22,7 +22,8 @@ static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 /// written there. Two such files show where runs of one seed begin to differ.
 ///
 /// # Panics
-/// If `driver` does, if there is no temporary folder, or if this process has run a simulation.
+/// If `driver` panics, if there is no temporary folder, or if this process has already run a
+/// simulation.
 #[expect(clippy::disallowed_methods, reason = "it sets up the real process")]
 pub fn run<T: Send>(seed: u64, driver: impl FnOnce() -> T + Send) -> T {
     let root = tempfile::TempDir::with_prefix("holdfast-sim-").expect("a temporary folder");
@@ -71,7 +72,7 @@ fn record_panics() {
     }));
 }
 
-/// The panics so far, even those that were caught, each after the name of its process.
+/// The messages of all panics so far, even caught ones, each prefixed with the name of its process.
 pub fn panics() -> Vec<String> {
     PANICS
         .lock()

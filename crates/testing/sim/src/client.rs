@@ -16,9 +16,11 @@ use tonic::{
 
 use crate::{Context, Node, ROOT_LOGIN, model::Outcome};
 
-/// The codes after which a call may have taken effect: damage, a deadline, and the unexpected.
+/// The Milvus error codes after which a call may have taken effect: damage, an exceeded deadline,
+/// and an unexpected error.
 const UNKNOWN_OUTCOMES: [i32; 3] = [1001, 10_001, 65_535];
-/// The [`CallError::code`] of a call that failed as a whole.
+/// The [`CallError::code`] of a call that got no Milvus status, such as after a timeout or a broken
+/// connection.
 const NO_ANSWER: i32 = -1;
 /// The [`CallError::code`] of a caller who may not log in, or lacks a privilege.
 pub const DENIED: i32 = -2;
@@ -38,7 +40,7 @@ macro_rules! request {
 /// Why a call failed.
 #[derive(Clone, Debug)]
 pub struct CallError {
-    /// Whether it may have taken effect.
+    /// Whether the call may have taken effect.
     pub outcome: Outcome,
     /// Milvus's code. Negative if the answer had none.
     pub code: i32,
@@ -66,17 +68,17 @@ impl Outcome {
 /// The open connections, by the node's name and the number of its process.
 pub(crate) type Connections = RefCell<BTreeMap<(String, usize), Channel>>;
 
-/// A client.
+/// A gRPC client of one proxy.
 #[derive(Clone)]
 pub struct Client {
     pub(crate) cx: Context,
-    /// The proxy that it calls.
+    /// The proxy that the client calls.
     pub node: Rc<Node>,
     /// `user:password`, or an API key.
     pub login: String,
-    /// How long it waits for an answer.
+    /// How long the client waits for an answer.
     pub patience: Duration,
-    /// The idempotency key that it sends.
+    /// The idempotency key that the client sends, if any.
     pub key: Option<i64>,
 }
 
@@ -108,7 +110,7 @@ impl Client {
         Ok(decode(answer))
     }
 
-    /// Makes a call of operators, such as `Changes/Read`.
+    /// Makes a call of the admin API, such as `Changes/Read`.
     pub async fn admin<A: Message + Default>(
         &self,
         call: &str,
@@ -117,7 +119,7 @@ impl Client {
         Ok(decode(self.send(call, request.encode_to_vec()).await?))
     }
 
-    /// Tells the proxy's present process from all others.
+    /// Identifies the proxy's current process, by node name and process number.
     pub(crate) fn process(&self) -> (String, usize) {
         (self.node.name.clone(), self.node.processes().len())
     }

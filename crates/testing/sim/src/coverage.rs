@@ -1,4 +1,5 @@
-//! Which calls are drawn, and what a sweep has reached.
+//! Coverage: which API calls the operations make, and which events and overlaps a sweep of seeds
+//! has reached.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +24,7 @@ const BACKGROUND_WORK: &[(&str, &str)] = &[
     ("interrupted commit", "a commit was interrupted"),
 ];
 
-/// How the names of calls begin that change nothing.
+/// Name prefixes of the calls that change nothing.
 const READ_ONLY: &[&str] = &[
     "Get",
     "List",
@@ -53,11 +54,11 @@ const EXCUSED: &[(&str, &str)] = &[
     ("DropCollectionFunction", "it needs a model server"),
 ];
 
-/// Another test holds this page to the code.
+/// The page that lists the public calls. Another test checks that it matches the code.
 const COMPATIBILITY: &str = include_str!("../../../../docs/reference/compatibility.md");
 
-/// The calls that are neither drawn, read-only, unbuilt nor excused, and the names in those lists
-/// that are no calls.
+/// Returns the calls that no operation makes and that are not read-only, unimplemented or excused.
+/// Also returns listed names that match no call.
 pub fn unaccounted_calls() -> anyhow::Result<Vec<String>> {
     let drawn = Operation::all()
         .flat_map(|operation| operation.calls)
@@ -103,7 +104,7 @@ pub(crate) fn count_background_work(history: &History, log: &str) {
     }
 }
 
-/// The sum of many runs.
+/// The coverage of many runs together.
 #[derive(Default)]
 pub struct Coverage {
     events: BTreeMap<String, u64>,
@@ -121,7 +122,7 @@ impl Coverage {
         }
     }
 
-    /// Operations that never got through, public calls that were never made, and events that never
+    /// Operations that never succeeded, public calls that were never made, and events that never
     /// happened.
     pub fn missing_events(&self) -> BTreeSet<&'static str> {
         let mut expected: BTreeSet<&str> =
@@ -135,7 +136,7 @@ impl Coverage {
         expected
     }
 
-    /// An operation that never got through, or one of whose events never happened.
+    /// An operation that never succeeded, or one of whose events never happened.
     pub fn missing_operation(&self) -> Option<&'static str> {
         let missing = self.missing_events();
         Operation::all()
@@ -146,7 +147,7 @@ impl Coverage {
             .map(|it| it.name)
     }
 
-    /// How many of the pairs that can meet have overlapped.
+    /// Reports how many of the operation pairs that can run together have overlapped.
     pub fn summary(&self) -> String {
         let pairs = self.pairs();
         let share = |faults: usize| {
@@ -168,7 +169,8 @@ impl Coverage {
         )
     }
 
-    /// Each event with its count, and each pair with the number of runs in which it overlapped.
+    /// Lists each event with its count, and each pair of operations with the number of runs in
+    /// which they overlapped.
     pub fn details(&self) -> String {
         let mut overlaps = self.overlaps.clone();
         overlaps.extend(
@@ -186,7 +188,8 @@ impl Coverage {
         events.chain(pairs).collect()
     }
 
-    /// The pairs that have a layout in common.
+    /// Returns the pairs of operations that apply to a common layout, each with the number of runs
+    /// in which they overlapped.
     fn pairs(&self) -> Vec<([&'static Operation; 2], u64)> {
         let rng = &mut StdRng::seed_from_u64(0);
         let layouts: Vec<Layout> = (0..500)

@@ -112,7 +112,7 @@ const RECOVERY_TIME: Duration = Duration::from_secs(12);
 /// How long the operator waits for what must happen in the end.
 const PATIENCE: Duration = Duration::from_secs(90);
 
-/// What these operations remember during a run.
+/// The state that the disaster operations share during a run.
 #[derive(Default)]
 pub(crate) struct State {
     past: moments::Past,
@@ -123,7 +123,7 @@ pub(crate) struct State {
     deleted: gaps::Deleted,
     /// The failovers whose salvages have not been applied.
     forks: RefCell<Vec<salvage::Fork>>,
-    /// Whether the witness may have caused one that is not among them yet.
+    /// Whether the witness may have caused a failover that is not in `forks` yet.
     may_have_forked: Cell<bool>,
     /// Held by an operation that changes roles or destroys data: the operator handles one at a time.
     incident: Mutex<()>,
@@ -132,7 +132,7 @@ pub(crate) struct State {
     was_trimmed: Cell<bool>,
     /// Whether all steps have ended.
     have_steps_ended: Cell<bool>,
-    /// Whether all sites work again after that, so that nothing excuses a failure.
+    /// Whether all sites work again after the last step, so that nothing excuses a failure.
     is_settled: Cell<bool>,
 }
 
@@ -179,7 +179,7 @@ pub(crate) async fn check(cx: &Context) -> Done {
         "restore_backup",
         "restore_snapshot",
     ] {
-        // Each reports its own violations, and may find nothing to restore.
+        // Each operation reports its own violations, and may find nothing to restore.
         drop(cx.run(name).await);
     }
     // The oldest collection has been through the most.
@@ -216,7 +216,7 @@ impl Context {
         Ok(Box::pin(self.command(&node, args)).await)
     }
 
-    /// Waits a moment for the operator to be free.
+    /// Takes the lock that allows one incident at a time. Fails if it is not free within a second.
     async fn begin_incident(&self) -> anyhow::Result<MutexGuard<'_, ()>> {
         let turn = tokio::time::timeout(Duration::from_secs(1), self.disasters.incident.lock());
         turn.await
@@ -262,18 +262,19 @@ impl Context {
                 .is_calm_since(began.saturating_sub(RECOVERY_TIME))
     }
 
-    /// The same for a fault, which does not count itself.
+    /// Like `is_undisturbed_since`, for a caller that is itself a fault and does not count.
     fn is_only_fault_since(&self, began: Duration) -> bool {
         self.history
             .is_only_fault_since(began.saturating_sub(RECOVERY_TIME))
     }
 
-    /// Makes a failure a violation.
+    /// Reports an error in `result` as a violation of `invariant`.
     fn require<T>(&self, invariant: Invariant, result: anyhow::Result<T>) -> anyhow::Result<T> {
         self.require_if(true, invariant, result)
     }
 
-    /// Makes a failure a violation, if success was due.
+    /// Reports an error in `result` as a violation of `invariant`, if `is_due` says that success
+    /// was required.
     fn require_if<T>(
         &self,
         is_due: bool,
@@ -286,7 +287,8 @@ impl Context {
         result
     }
 
-    /// Starts a few of these operations and gives each a moment, so that they meet the caller's.
+    /// Starts a few of the named operations and waits briefly for each, so that they overlap with
+    /// the caller's operation.
     pub(crate) async fn provoke(&self, names: &[&'static str]) -> Done {
         for _ in 0..self.range(0..5) {
             let cx = self.clone();
@@ -315,7 +317,7 @@ impl Context {
 }
 
 impl Output {
-    /// Fails with all that the command has printed, unless it has succeeded.
+    /// Fails with the command's output, unless the command succeeded.
     fn success(&self) -> Done {
         anyhow::ensure!(
             self.code == 0,

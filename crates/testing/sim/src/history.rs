@@ -40,7 +40,7 @@ pub enum Invariant {
 /// A broken invariant.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Violation {
-    /// Which one.
+    /// The invariant that was broken.
     pub invariant: Invariant,
     /// What was seen, and what was expected.
     pub text: String,
@@ -51,7 +51,7 @@ pub struct Violation {
 pub struct Record {
     /// What the steps did.
     pub lines: Vec<String>,
-    /// How often each event happened. An operation that got through is an event too.
+    /// How often each event happened. An operation that succeeded is an event too.
     pub events: BTreeMap<String, u64>,
     /// The operations that ran at the same time, each pair in alphabetical order.
     pub overlaps: BTreeSet<(String, String)>,
@@ -163,7 +163,8 @@ impl History {
             && self.last_fault.get().is_none_or(|last| last < time)
     }
 
-    /// The same for a running fault, which does not count itself.
+    /// Like [`Self::is_calm_since`], for a caller that is itself a running fault and does not
+    /// count.
     pub fn is_only_fault_since(&self, time: Duration) -> bool {
         let running = self.running.borrow();
         running

@@ -18,7 +18,7 @@ pub enum Shape {
 }
 
 impl Shape {
-    /// Whether it has etcd and log-nodes.
+    /// Whether the site is a cluster, with etcd and log-nodes.
     pub fn is_cluster(self) -> bool {
         matches!(self, Self::Combined | Self::Separate)
     }
@@ -27,16 +27,17 @@ impl Shape {
 /// Which databases are encrypted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Encryption {
-    /// None.
+    /// No database is encrypted.
     Off,
-    /// All, from the start.
+    /// All databases are encrypted from the start.
     Always,
-    /// Those that an operation encrypts.
+    /// Databases are encrypted only when an operation turns that on.
     Later,
 }
 
 impl Encryption {
-    /// That of a seed. It takes no random number, so all other seeds keep their plans.
+    /// Returns the encryption mode of a seed. It draws no random number, so it does not shift the
+    /// plan's other choices.
     pub fn of_seed(seed: u64) -> Self {
         match seed % 14 {
             0 | 6 | 7 => Self::Always,
@@ -56,7 +57,7 @@ impl Settings {
         self.0.insert(key.to_owned(), value.into());
     }
 
-    /// Goes back to the default.
+    /// Resets a setting to its default.
     pub fn remove(&mut self, key: &str) {
         self.0.remove(key);
     }
@@ -91,7 +92,7 @@ impl Settings {
     }
 }
 
-/// As TOML, which writes these values as JSON does.
+/// Formats the settings as TOML, whose syntax for these values is the same as JSON's.
 impl fmt::Display for Settings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut settings = self.0.iter();
@@ -99,8 +100,8 @@ impl fmt::Display for Settings {
     }
 }
 
-/// Hours become seconds and gigabytes become kilobytes, so that all background work happens in a
-/// short run. Scenarios get the first value.
+/// The values from which each setting is drawn. Hours become seconds and gigabytes become
+/// kilobytes, so that all background work happens in a short run. Scenarios get the first value.
 const CHOICES: &[(&str, &[&str])] = &[
     ("channels", &["1", "1", "2"]),
     ("memory_budget", &["256MiB", "256MiB", "64MiB", "32MiB"]),
@@ -138,7 +139,7 @@ const CLUSTER_CHOICES: &[(&str, &[&str])] = &[
 /// The sites of a run.
 #[derive(Clone, Debug)]
 pub struct Layout {
-    /// The first is the first primary.
+    /// The shape of each site. The first site starts as the primary.
     pub sites: Vec<Shape>,
     /// Whether failovers are automatic.
     pub witness: bool,
@@ -152,12 +153,12 @@ pub struct Layout {
     pub cores: usize,
     /// The settings of all servers.
     pub settings: Settings,
-    /// Those that only the nodes of a cluster have.
+    /// Additional settings for the nodes of clusters.
     pub cluster_settings: Settings,
 }
 
 impl Layout {
-    /// These sites, with nothing optional.
+    /// Returns a layout of these sites, with all optional features off.
     pub fn of(sites: &[Shape]) -> Self {
         let first = |choices: &[(&str, &[&str])]| {
             let mut settings = Settings::default();
@@ -178,7 +179,7 @@ impl Layout {
         }
     }
 
-    /// Draws one. Those that cost less CPU time are more likely.
+    /// Draws a random layout. Layouts that cost less CPU time are more likely.
     pub fn draw(rng: &mut StdRng, encryption: Encryption) -> Self {
         use Shape::{Bucket, Combined, Folder, Separate};
         let mut single = || pick(rng, &[Folder, Bucket]);

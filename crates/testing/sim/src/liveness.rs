@@ -1,4 +1,5 @@
-//! The last checks of a run: once the faults have ended, all is there and works again.
+//! The final checks of a run: once the faults have ended, all data is there and everything works
+//! again.
 
 use std::{path::Path, time::Duration};
 

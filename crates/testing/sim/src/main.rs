@@ -17,7 +17,7 @@ use holdfast_sim::{
 
 /// A sweep of this many seeds must have seen every expected event.
 const FULL_SWEEP: u64 = 500;
-/// How many more seeds such a sweep may spend on the rare operations that it has missed.
+/// How many extra seeds a full sweep may spend on the rare operations that it has missed.
 const EXTRA_SEEDS: u64 = 50;
 
 /// Runs whole deployments with faults on simulated machines. Exits with 0 if every invariant held.
@@ -86,7 +86,7 @@ fn main() -> anyhow::Result<ExitCode> {
     })
 }
 
-/// Says whether all went well.
+/// Runs the seeds that the flags select, and returns whether the sweep passed.
 fn sweep(flags: &Flags) -> anyhow::Result<bool> {
     let began = Instant::now();
     let count = flags

@@ -31,38 +31,40 @@ pub struct Spec {
     pub partition_key: bool,
 }
 
-/// A collection, through its renames and restores in place. No other ever gets one of its names.
+/// A collection, tracked through its renames and restores in place. No other collection ever gets
+/// one of its names.
 pub type Table = Rc<TableState>;
 
 /// See [`Table`].
 #[derive(Debug)]
 pub struct TableState {
     pub(crate) scope: usize,
-    /// Its database.
+    /// The collection's database.
     pub database: String,
-    /// What never changes about it.
+    /// The collection's immutable properties.
     pub spec: Spec,
-    /// When the model first heard of it.
+    /// When the collection was added to the model.
     pub created: Duration,
-    /// When it was known to exist.
+    /// When the collection became known to exist.
     pub(crate) published: Cell<Option<Duration>>,
-    /// All names that it may have, with the most likely one last.
+    /// All names that the collection may have, with the most likely one last.
     pub names: RefCell<Vec<String>>,
-    /// When it was last renamed. `Duration::MAX` while that is in doubt.
+    /// When the collection was last renamed. `Duration::MAX` while a rename is in doubt.
     pub(crate) renamed: Cell<Option<Duration>>,
-    /// Whether it may be gone. It is then neither used nor checked.
+    /// Whether the collection may be gone. It is then neither used nor checked.
     pub is_retired: Cell<bool>,
     /// Partitions that may not be loaded.
     pub(crate) released: RefCell<Vec<Range<i64>>>,
 }
 
 impl TableState {
-    /// Its name, as far as clients know.
+    /// The collection's name, as far as clients know.
     pub fn name(&self) -> String {
         self.names.borrow().last().cloned().unwrap_or_default()
     }
 
-    /// Says that it exists: operations use it from here on, and it must be there at the end.
+    /// Marks the collection as existing: operations use it from here on, and it must be there at
+    /// the end.
     pub fn publish(&self) {
         self.published.set(Some(now()));
     }
@@ -75,7 +77,8 @@ impl fmt::Display for TableState {
     }
 }
 
-/// The model. A change is announced before its call is sent, and ended with the call's outcome.
+/// The model of what clients may see. A change is announced before its call is sent, and ended with
+/// the call's outcome.
 pub struct Model {
     clock: fn() -> Duration,
     registers: RefCell<Registers>,
@@ -84,7 +87,7 @@ pub struct Model {
     fields: RefCell<BTreeMap<i64, Vec<i64>>>,
     /// The added fields whose drop was sent.
     dropped: RefCell<BTreeSet<i64>>,
-    /// Those of them that a salvage has reported rows without.
+    /// The dropped fields for which a salvage has reported rows without a value.
     emptied: RefCell<BTreeSet<i64>>,
     is_salvaging: Cell<bool>,
     /// Writes of which a reader sees all rows in a shard, or none.
@@ -140,7 +143,7 @@ impl Model {
         tables
     }
 
-    /// Also those that were dropped, or may never have existed.
+    /// Returns all collections, including those that were dropped or may never have existed.
     pub fn all_tables(&self) -> Vec<Table> {
         self.tables.borrow().clone()
     }
@@ -152,7 +155,8 @@ impl Model {
         registers.items(table.scope).map(possible).collect()
     }
 
-    /// The registers of a collection, or those of none, that a write has named.
+    /// Returns the registers of `table` that any write has named. With `None`, returns those that
+    /// belong to no collection.
     pub fn items(&self, table: Option<&Table>) -> Vec<Item> {
         self.registers
             .borrow()
@@ -183,7 +187,8 @@ impl Model {
         write
     }
 
-    /// Announces whole rows with a serial number, or with `None` their deletion.
+    /// Announces a write of whole rows with this serial number, or their deletion if `serial` is
+    /// `None`.
     pub fn begin_rows(
         &self,
         table: &Table,
@@ -221,8 +226,8 @@ impl Model {
         write
     }
 
-    /// Ends a change. One that is never ended has an unknown outcome. Fails if it was rejected
-    /// although a read has seen it.
+    /// Records the outcome of a change. A change that is never ended has an unknown outcome. Fails
+    /// if the change was rejected although a read has seen it.
     pub fn end(&self, write: WriteId, outcome: Outcome) -> Result<(), String> {
         self.registers
             .borrow_mut()
@@ -235,12 +240,12 @@ impl Model {
         self.registers.borrow_mut().permit_loss(since)
     }
 
-    /// Changes that begin from here on must survive again.
+    /// Ends the period of a permitted loss: changes that begin from here on must survive.
     pub fn end_loss(&self, loss: LossId) {
         self.registers.borrow_mut().end_loss(loss, (self.clock)());
     }
 
-    /// Takes the permission back, because nothing was lost or all has been recovered.
+    /// Revokes a permitted loss, because nothing was lost or everything has been recovered.
     pub fn revoke_loss(&self, loss: LossId) {
         self.registers.borrow_mut().revoke_loss(loss);
     }
@@ -268,7 +273,8 @@ impl Model {
         self.is_salvaging.set(true);
     }
 
-    /// Takes that back, except for the fields of which the salvage has reported it.
+    /// Ends what [`Self::begin_salvage`] allowed, except for the dropped fields whose missing
+    /// values the salvage has reported.
     pub fn end_salvage(&self, is_reported: impl Fn(i64) -> bool) {
         self.is_salvaging.set(false);
         let dropped = self.dropped.borrow();
@@ -306,7 +312,7 @@ impl Model {
         self.check_rows_among(table, rows, view, &|_| true)
     }
 
-    /// The same for a read that asked only for some keys.
+    /// Like [`Self::check_rows`], for a read that asked only for some keys.
     pub fn check_rows_among(
         &self,
         table: &Table,
@@ -332,8 +338,8 @@ impl Model {
         let mut registers = self.registers.borrow_mut();
         let mut shards = vec![view.clone(); table.spec.shards as usize];
         let shard = |key| crate::rows::shard(table.spec, key);
-        // The first pass finds the writes that the read saw, and the second demands all of each, and
-        // all that its shard had before.
+        // The first pass finds the writes that the read saw. The second demands that the read saw
+        // each of them completely, and all earlier writes of the same shard.
         for (key, row) in &found {
             let seen = registers.observe(
                 table.scope,
@@ -417,7 +423,8 @@ impl Model {
             .get(&row.serial)
             .ok_or_else(|| format!("nobody wrote {row:?}"))?;
         let mut expected = Row::new(row.key, row.serial, written);
-        // A note is from a partial upsert unless its number is that of whole rows.
+        // A note comes from a partial upsert, unless its serial number belongs to a write of whole
+        // rows.
         if !fields.contains_key(&row.note) {
             expected.note = row.note;
         }

@@ -23,16 +23,16 @@ pub const STANDALONE: &str = "standalone";
 
 /// A standalone server, or a node of a cluster.
 pub struct Node {
-    /// Its name, and that of its machine.
+    /// The name of the node and of its machine.
     pub name: String,
     /// [`STANDALONE`], `all`, or one role.
     pub roles: &'static str,
-    /// Where it runs.
+    /// The machine that the node runs on.
     pub machine: Machine,
-    /// The settings of its next start.
+    /// The settings for the node's next start.
     pub settings: RefCell<Settings>,
     config: PathBuf,
-    /// All its processes so far.
+    /// All processes that the node has had so far.
     processes: RefCell<Vec<Process>>,
     is_wanted: Cell<bool>,
     holds: Cell<u32>,
@@ -75,60 +75,60 @@ impl Node {
         node
     }
 
-    /// Changes a setting of its next start.
+    /// Changes a setting for the node's next start.
     pub fn set(&self, key: &str, value: impl Into<serde_json::Value>) {
         self.settings.borrow_mut().set(key, value);
     }
 
-    /// Whether it has a role.
+    /// Whether the node has `role`.
     pub fn has(&self, role: &str) -> bool {
         [role, "all", STANDALONE].contains(&self.roles)
     }
 
-    /// Its public port.
+    /// The address of the node's public API.
     pub fn address(&self) -> SocketAddr {
         (self.machine.ip(), 19530).into()
     }
 
-    /// Its HTTP port.
+    /// The address of the node's HTTP port.
     pub fn http_address(&self) -> SocketAddr {
         (self.machine.ip(), 9091).into()
     }
 
-    /// Its data directory.
+    /// The node's data directory.
     pub fn data_dir(&self) -> PathBuf {
         self.machine.dir().join("data")
     }
 
-    /// Writes its settings to a file that no fault reaches, and returns the path.
+    /// Writes the node's settings to a file that no fault reaches, and returns the path.
     pub fn config(&self) -> String {
         fs::write(&self.config, self.settings.borrow().to_string()).expect("its folder exists");
         self.config.to_string_lossy().into_owned()
     }
 
-    /// Its process, if that has not exited.
+    /// The node's current process, unless it has exited.
     pub fn process(&self) -> Option<Process> {
         let last = self.processes.borrow().last().copied();
         last.filter(|process| process.exit_code().is_none())
     }
 
-    /// All its processes so far.
+    /// All processes that the node has had so far.
     pub fn processes(&self) -> Vec<Process> {
         self.processes.borrow().clone()
     }
 
-    /// Whether it has a process, which may be paused.
+    /// Whether the node has a process, which may be paused.
     pub fn is_running(&self) -> bool {
         self.process().is_some()
     }
 
-    /// Keeps it running from here on.
+    /// Starts the node, and restarts it from here on whenever it exits.
     pub fn start(&self) {
         self.is_wanted.set(true);
         self.supervise();
     }
 
-    /// Kills it. It stays down until [`Self::start`], whatever faults begin or end.
+    /// Kills the node. It stays down until [`Self::start`], whatever faults begin or end.
     pub fn kill(&self) {
         self.is_wanted.set(false);
         if let Some(process) = self.process() {
@@ -136,7 +136,7 @@ impl Node {
         }
     }
 
-    /// Keeps it from starting during `outage`.
+    /// Keeps the node from starting while `outage` runs.
     pub async fn hold<T>(&self, outage: impl Future<Output = T>) -> T {
         self.holds.set(self.holds.get() + 1);
         let result = outage.await;
@@ -164,14 +164,15 @@ impl Node {
         is_missing
     }
 
-    /// Fails with the reason if it is not ready.
+    /// Fails with the reason if the node is not ready.
     pub async fn ready(&self) -> Done {
         let (status, text) = self.http("GET", "/readyz", "").await?;
         ensure!(status == 200, "{}: {}", self.name, text.trim());
         Ok(())
     }
 
-    /// Sends JSON, or nothing, to its HTTP port as `root`. Returns the status and the body.
+    /// Sends an HTTP request with a JSON or empty body to the node, as `root`. Returns the status
+    /// and the body of the answer.
     pub async fn http(
         &self,
         method: &str,

@@ -8,14 +8,14 @@ use rand::{Rng, SeedableRng, distr::uniform::SampleUniform, rngs::StdRng, seq::I
 
 use crate::{Client, Invariant, Layout, World, disasters, model::Table, operations};
 
-/// How an operation ends. An error only says that it did not get through, which faults may cause.
-/// What must never happen goes to [`Context::violation`].
+/// The result of an operation. An error only says that the operation did not succeed, which faults
+/// may cause. What must never happen goes to [`Context::violation`].
 pub type Done = anyhow::Result<()>;
 
 /// The code of an operation or a scenario.
 pub type Body = fn(Context) -> LocalBoxFuture<'static, Done>;
 
-/// Each kind has its own share of the steps of a plan.
+/// The kind of an operation. Each kind has its own share of the steps of a plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Reads and writes of rows: several a second.
@@ -24,26 +24,27 @@ pub enum Kind {
     Definition,
     /// Commands of operators: about one in three seconds.
     Admin,
-    /// A few in a run. A fault ends before its operation returns.
+    /// Faults: a few in a run. A fault ends before its operation returns.
     Fault,
 }
 
-/// A row of the table from which plans are drawn.
+/// An operation that plans can draw as a step.
 #[derive(Clone, Copy, Debug)]
 pub struct Operation {
-    /// Its name in plans and reports.
+    /// The operation's name in plans and reports.
     pub name: &'static str,
-    /// Its kind.
+    /// The operation's kind.
     pub kind: Kind,
-    /// How often it is drawn, among those of its kind. 10 is usual.
+    /// How often the operation is drawn, relative to others of its kind. 10 is usual.
     pub weight: u32,
-    /// Whether it makes sense in a layout.
+    /// Whether the operation makes sense in a layout.
     pub applies: fn(&Layout) -> bool,
-    /// The calls with which it changes something: `Insert`, or `Backups/Start` for those of operators.
+    /// The API calls with which the operation changes something, such as `Insert`, or
+    /// `Backups/Start` for the admin API.
     pub calls: &'static [&'static str],
-    /// The events that it counts, and that a sweep must see.
+    /// The events that the operation counts, and that a sweep must see.
     pub events: &'static [&'static str],
-    /// Its code.
+    /// The function that runs the operation.
     pub body: Body,
 }
 
@@ -71,7 +72,7 @@ impl Operation {
         }
     }
 
-    /// The whole table.
+    /// Returns all operations.
     pub fn all() -> impl Iterator<Item = &'static Self> {
         let tables = operations::OPERATIONS.iter().chain(disasters::OPERATIONS);
         tables.copied().flatten()
@@ -86,7 +87,7 @@ pub struct Context {
     pub world: Rc<World>,
     label: Rc<str>,
     rng: Rc<RefCell<StdRng>>,
-    /// The collection and the site that it chooses while they are in use.
+    /// The collection and the site that the step prefers, as long as they are in use.
     table: Option<Table>,
     site: Option<usize>,
 }
@@ -148,7 +149,8 @@ impl Context {
         tokio::time::sleep(Duration::from_millis(self.range(millis))).await;
     }
 
-    /// A collection that is in use. The oldest is chosen most often, so that operations meet.
+    /// Picks a collection that is in use. The oldest is chosen most often, so that operations
+    /// overlap on it.
     pub fn table(&self) -> anyhow::Result<Table> {
         if let Some(table) = self.table.as_ref().filter(|it| !it.is_retired.get()) {
             return Ok(Rc::clone(table));
@@ -193,14 +195,14 @@ impl Context {
         self.history.violation(&self.label, invariant, text);
     }
 
-    /// Fails the run if the model has objected.
+    /// Fails the run if a check of the model has returned an error.
     pub fn verify(&self, invariant: Invariant, checked: Result<(), String>) {
         if let Err(text) = checked {
             self.violation(invariant, text);
         }
     }
 
-    /// Runs an operation of the table.
+    /// Runs the operation with this name.
     pub async fn run(&self, name: &str) -> Done {
         let operation = Operation::all().find(|operation| operation.name == name);
         let operation = operation.unwrap_or_else(|| panic!("there is no operation {name}"));

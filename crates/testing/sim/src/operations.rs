@@ -42,7 +42,7 @@ const NOT_FOUND: i32 = 100;
 pub(crate) struct State {
     /// The writes of rows that each process has acknowledged.
     acknowledged: RefCell<BTreeMap<(String, usize), BTreeSet<WriteId>>>,
-    /// Whether a resource group may have a node. A second one could take the last.
+    /// Whether a resource group may hold a node. A second group could take the last node.
     has_resource_group: Cell<bool>,
     /// The last write to each collection, with its timestamp.
     sessions: RefCell<BTreeMap<usize, (WriteId, u64)>>,
@@ -79,7 +79,7 @@ impl Context {
         })
     }
 
-    /// The same for partitions.
+    /// The numbers of the partitions that a collection certainly has.
     fn partitions(&self, table: &Table) -> Vec<i64> {
         self.existing(table, |item| {
             if let Item::Partition(number) = item {

@@ -9,11 +9,11 @@ use crate::{Encryption, Kind, Layout, Operation, disasters};
 /// One operation of a plan. It begins at its time, whether or not earlier ones have ended.
 #[derive(Clone, Copy, Debug)]
 pub struct Step {
-    /// Counted from when the sites are ready.
+    /// When the step begins, counted from when the sites are ready.
     pub at: Duration,
-    /// What it does.
+    /// The operation that the step runs.
     pub operation: &'static Operation,
-    /// The seed of its own choices.
+    /// The seed of the step's own random choices.
     pub seed: u64,
 }
 

@@ -32,7 +32,7 @@ static RECORDERS: Mutex<BTreeMap<Process, SharedRecorder>> = Mutex::new(BTreeMap
 /// # Panics
 /// If the filter is invalid, or at a second call.
 pub(crate) fn init(log_filter: &str) {
-    // Its first use spins until the system's clock has advanced.
+    // The first use of `quanta` spins until the system's clock has advanced.
     unsimulated(quanta::Instant::now);
     ahash::random_state::set_random_source(SeededHashers).expect("no hasher exists yet");
     telemetry::init(LogFormat::Text, log_filter).expect("a valid log filter");
@@ -85,7 +85,7 @@ impl Host for SimulatedHost {
     }
 }
 
-/// By default `ahash` seeds its hashers from an address.
+/// Makes `ahash` deterministic. By default it seeds its hashers from an address.
 struct SeededHashers;
 
 impl ahash::random_state::RandomSource for SeededHashers {
@@ -128,7 +128,8 @@ impl Recorder for ProcessRecorder {
         if key.name().ends_with("_seconds") {
             recorder().register_histogram(key, metadata)
         } else {
-            // The others are summaries of the last minute, by the CPU's own clock.
+            // Other histograms are summaries of the last minute by the CPU's own clock, which is
+            // not simulated.
             Histogram::noop()
         }
     }

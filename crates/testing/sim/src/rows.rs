@@ -19,7 +19,7 @@ use crate::model::Spec;
 pub(crate) const DIM: usize = 4;
 /// The field that holds the dynamic keys.
 const DYNAMIC_FIELD: &str = "$meta";
-/// Each partition has its own range of keys. The default one is number 0.
+/// The size of each partition's own range of keys. The default partition has range number 0.
 const PARTITION_KEYS: i64 = 1_000_000;
 
 /// Rows with a serial number from this one on have 60 kB.
@@ -28,11 +28,11 @@ pub(crate) const LARGE: i64 = 1_000_000;
 /// A row.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Row {
-    /// Also the primary key `id`, unless the server generates that.
+    /// The row's key. It is also the primary key `id`, unless the server generates that.
     pub key: i64,
-    /// The number of its write.
+    /// The serial number of the write that produced the row.
     pub serial: i64,
-    /// The same, or the number of a later partial upsert.
+    /// Equal to `serial`, or the serial number of a later partial upsert.
     pub note: i64,
     /// A text.
     pub text: String,
@@ -40,7 +40,7 @@ pub struct Row {
     pub vector: Vec<f32>,
     /// The dynamic key `tags`: an object that repeats the key and the serial number.
     pub tags: Value,
-    /// The nullable fields `added_N` that it was written or read with.
+    /// The nullable fields `added_N` that the row was written or read with.
     pub added: BTreeMap<i64, Option<i64>>,
 }
 
@@ -85,7 +85,7 @@ impl Row {
         parse().with_context(|| format!("a field is missing in {row}"))
     }
 
-    /// As an import takes it.
+    /// Formats the row as JSON for an import.
     pub fn to_json(&self, spec: Spec) -> Value {
         let Self {
             key,
@@ -184,7 +184,7 @@ pub(crate) fn has_text(bytes: &[u8]) -> bool {
         field.starts_with(b"    ") && !digits.is_empty() && digits.iter().all(u8::is_ascii_digit)
     };
     let is_text = |text: &[u8]| is_number(&text[..9]) && is_number(&text[9..]);
-    // It begins with four spaces, so it is enough to look at every fourth byte.
+    // The text begins with four spaces, so it is enough to look at every fourth byte.
     let mut at = 0;
     while at < bytes.len() {
         if bytes[at] == b' '
@@ -330,7 +330,7 @@ fn field_number(name: &str) -> Option<i64> {
     name.strip_prefix("added_")?.parse().ok()
 }
 
-/// Empty for the default partition.
+/// Returns the name of partition `number`, which is empty for the default partition.
 pub(crate) fn partition_name(number: i64) -> String {
     if number == 0 {
         String::new()

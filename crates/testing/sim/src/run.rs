@@ -35,15 +35,15 @@ pub struct Case {
 /// How a run went.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Report {
-    /// Its sites.
+    /// A description of the run's sites.
     pub layout: String,
     /// What happened.
     pub record: Record,
     /// The hash of all that happened.
     pub hash: u64,
-    /// The simulated time that it took.
+    /// The simulated time that the run took.
     pub simulated: Duration,
-    /// The CPU time that it took.
+    /// The CPU time that the run took.
     pub cpu: Duration,
 }
 

@@ -1,5 +1,5 @@
-//! Scripts that run in place of a drawn plan. A seed means something else after the next commit, so
-//! each fault that a seed has found gets one.
+//! Scenarios: scripts that run in place of a drawn plan. A seed gives another run after any code
+//! change, so each bug that a seed finds gets a scenario.
 
 /// A [`Scenario`] that is named after its `async fn(Context) -> Done`.
 macro_rules! scenario {
@@ -23,16 +23,16 @@ use crate::{Body, Layout, disasters};
 /// same checks as a plan. It fails if its body returns an error.
 #[derive(Clone, Copy, Debug)]
 pub struct Scenario {
-    /// Its name, and that of its test.
+    /// The name of the scenario and of its test.
     pub name: &'static str,
-    /// Its sites and settings.
+    /// Returns the scenario's sites and settings.
     pub layout: fn() -> Layout,
-    /// Its code.
+    /// The function that runs the scenario.
     pub body: Body,
 }
 
 impl Scenario {
-    /// All of them.
+    /// Returns all scenarios.
     pub fn all() -> impl Iterator<Item = &'static Self> {
         [
             drills::SCENARIOS,

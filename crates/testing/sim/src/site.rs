@@ -11,21 +11,21 @@ const NAMES: [&str; 3] = ["east", "west", "north"];
 
 /// One site of the layout.
 pub struct Site {
-    /// Its place in the layout.
+    /// The site's index in the layout.
     pub index: usize,
-    /// Its `region.name`.
+    /// The site's `region.name` setting.
     pub name: &'static str,
-    /// Its kind.
+    /// Which processes the site has.
     pub shape: Shape,
-    /// Its servers. The first is a proxy, which other sites call.
+    /// The site's servers. The first is a proxy, which other sites call.
     pub nodes: Vec<Rc<Node>>,
-    /// Its object store, unless that is a folder.
+    /// The site's object store; `None` if that is a folder.
     pub bucket: Option<Bucket>,
-    /// The place `second`.
+    /// The site's second bucket, which the settings call `second`.
     pub second_bucket: Option<Bucket>,
     /// The metadata store of a cluster.
     pub etcd: Option<Etcd>,
-    /// Whether operations send calls to it, and the last checks read it.
+    /// Whether operations send calls to the site, and the final checks read it.
     pub takes_clients: Cell<bool>,
 }
 
@@ -102,17 +102,17 @@ impl Site {
         site
     }
 
-    /// Its `region.address`.
+    /// The site's `region.address` setting.
     pub fn url(&self) -> String {
         format!("http://{}", self.nodes[0].address())
     }
 
-    /// Changes a setting of the next start of all its servers.
+    /// Changes a setting for the next start of all the site's servers.
     pub fn set(&self, key: &str, value: &str) {
         self.nodes.iter().for_each(|node| node.set(key, value));
     }
 
-    /// Its servers with a role.
+    /// The site's servers that have `role`.
     pub fn with_role(&self, role: &str) -> Vec<Rc<Node>> {
         self.nodes
             .iter()
@@ -121,7 +121,7 @@ impl Site {
             .collect()
     }
 
-    /// The nodes of a cluster that have last claimed a channel.
+    /// For each channel of a cluster, the node that claimed it last.
     pub fn owners(&self) -> Vec<Rc<Node>> {
         let keys = self
             .etcd
@@ -138,17 +138,17 @@ impl Site {
             .collect()
     }
 
-    /// The machines of its servers.
+    /// The machines of the site's servers.
     pub fn machines(&self) -> Vec<Machine> {
         self.nodes.iter().map(|node| node.machine).collect()
     }
 
-    /// Starts all its servers.
+    /// Starts all the site's servers.
     pub fn start(&self) {
         self.nodes.iter().for_each(|node| node.start());
     }
 
-    /// Kills all its servers, until [`Self::start`].
+    /// Kills all the site's servers. They stay down until [`Self::start`].
     pub fn kill(&self) {
         self.nodes.iter().for_each(|node| node.kill());
     }

@@ -14,9 +14,9 @@ const PORT: u16 = 9000;
 /// An S3 server with one bucket.
 #[derive(Clone)]
 pub struct Bucket {
-    /// Where it runs.
+    /// The machine that the server runs on.
     pub machine: Machine,
-    /// Its objects and faults.
+    /// The handle on the bucket's objects and faults.
     pub mock: MockS3,
 }
 
@@ -28,7 +28,7 @@ impl Bucket {
         Self { machine, mock }
     }
 
-    /// The settings that name it in a table, such as `store.s3`.
+    /// Returns the settings that configure this bucket under a TOML table, such as `store.s3`.
     pub fn settings(&self, table: &str, credentials: &Path) -> Settings {
         let mut settings = Settings::default();
         let mut set = |key: &str, value: &str| settings.set(&format!("{table}.{key}"), value);
@@ -44,14 +44,14 @@ impl Bucket {
 /// An etcd server.
 #[derive(Clone)]
 pub struct Etcd {
-    /// Where it runs.
+    /// The machine that the server runs on.
     pub machine: Machine,
-    /// Its keys and faults.
+    /// The handle on the server's keys and faults.
     pub mock: MockEtcd,
 }
 
 impl Etcd {
-    /// Serves an empty one.
+    /// Starts an empty etcd server.
     pub fn start(name: &str) -> Self {
         let mock = MockEtcd::new();
         let served = mock.clone();
@@ -59,7 +59,7 @@ impl Etcd {
         Self { machine, mock }
     }
 
-    /// Where it listens.
+    /// The address at which the server listens.
     pub fn address(&self) -> SocketAddr {
         (self.machine.ip(), PORT).into()
     }

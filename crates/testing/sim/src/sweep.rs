@@ -17,7 +17,8 @@ use crate::{
     run::{Case, Report},
 };
 
-/// The watchdog counts CPU time, so that a busy machine fails no run.
+/// The CPU time after which a child counts as hung. The watchdog counts CPU time, so that a busy
+/// machine fails no run.
 const CPU_TIME_MAX: Duration = Duration::from_secs(600);
 /// A child that uses no CPU for this long is blocked outside the simulation.
 const IDLE_MAX: Duration = Duration::from_secs(120);
@@ -98,7 +99,8 @@ pub fn shrink(
             .filter(|step| plan.steps[*step].operation.kind == kind)
             .collect()
     };
-    // Whole kinds go first. A group that is needed is tried again in halves.
+    // First try to drop all steps of one kind. A group that the failure needs is tried again in
+    // halves.
     let mut groups: VecDeque<Vec<usize>> = [Kind::Admin, Kind::Definition, Kind::Fault, Kind::Rows]
         .map(of_kind)
         .into();

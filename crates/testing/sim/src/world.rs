@@ -23,7 +23,7 @@ const LATENCY: Duration = Duration::from_micros(200);
 
 /// The sites, the model and the history.
 pub struct World {
-    /// What was drawn.
+    /// The sites and settings of the run.
     pub layout: Layout,
     /// What clients may see.
     pub model: Model,
@@ -33,8 +33,8 @@ pub struct World {
     pub witness: Option<Etcd>,
     /// Where commands run. No fault reaches it, and all servers can use its folder.
     pub operator: Machine,
-    /// Steps that read or change rows or definitions share this lock, and are skipped while another
-    /// has it or waits for it alone.
+    /// Steps that read or change rows or definitions hold this lock shared. They are skipped while
+    /// another step holds it exclusively or waits to.
     pub clients: RwLock<()>,
     /// How many steps of the plan write large rows, up to 2 MB each.
     pub(crate) large_writes: usize,
@@ -82,7 +82,8 @@ impl World {
         fs::write(self.credentials(), keys)
     }
 
-    /// Each client of a bucket would otherwise read the real machine's certificate authorities.
+    /// Makes a machine trust only the run's CA. Each client of a bucket would otherwise read the
+    /// real machine's certificate authorities.
     fn trust_one_authority(&self, machine: Machine) {
         machine.set_env("SSL_CERT_FILE", &self.path("certs/ca.pem"));
         machine.set_env("SSL_CERT_DIR", "");
@@ -98,7 +99,7 @@ impl World {
         Rc::clone(&self.sites.borrow()[index])
     }
 
-    /// All servers, also those of no site.
+    /// All servers, including those that belong to no site.
     pub fn nodes(&self) -> Vec<Rc<Node>> {
         self.nodes.borrow().clone()
     }
@@ -198,11 +199,11 @@ impl World {
 /// How a command ended.
 #[derive(Clone, Debug)]
 pub struct Output {
-    /// Its exit code; -1 if it took too long.
+    /// The command's exit code; -1 if it took too long.
     pub code: i32,
-    /// Its standard output.
+    /// The command's standard output.
     pub stdout: String,
-    /// Its standard error.
+    /// The command's standard error.
     pub stderr: String,
 }
 
@@ -218,7 +219,7 @@ impl Output {
         Ok(&self.stdout)
     }
 
-    /// The same, parsed.
+    /// Parses the standard output of a command that succeeded as JSON.
     pub fn json(&self) -> anyhow::Result<serde_json::Value> {
         Ok(serde_json::from_str(self.text()?)?)
     }

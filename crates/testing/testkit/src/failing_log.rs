@@ -35,8 +35,8 @@ impl FailingLog {
         })
     }
 
-    /// The next append is stored, but its writer gets an unknown outcome and accepts no more
-    /// records.
+    /// Makes the next append fail: it is stored, but its writer gets an unknown outcome and accepts
+    /// no more records.
     pub fn fail_next(&self) {
         self.fails.store(true, Ordering::SeqCst);
     }
@@ -101,7 +101,7 @@ impl WalWriter for Writer {
             return (lsn, done);
         }
         self.has_failed.store(true, Ordering::SeqCst);
-        // Dropping it does not stop the write.
+        // Dropping the future does not stop the write.
         drop(done);
         let lost = AppendError::Unknown(Arc::new(io::Error::other("the test")));
         (lsn, AppendDone::refused(lost))

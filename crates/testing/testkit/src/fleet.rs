@@ -57,7 +57,7 @@ impl Fleet {
     /// Makes a node take over all channels.
     ///
     /// # Errors
-    /// Those of the node.
+    /// Fails with the node's error.
     pub async fn take_over(&self, node: usize) -> Result<(), Failure> {
         for channel in &self.channels {
             self.nodes[node].take_over(*channel).await?;
@@ -75,7 +75,7 @@ where
     dyn StreamNode: Handle<C>,
 {
     async fn handle(&self, request: C::Request) -> Result<C::Answer, Failure> {
-        // Tests want to see why a flush or a truncation fails.
+        // Flushes and truncations are not retried, because tests want to see why they fail.
         let is_repeatable = match (&request as &dyn Any).downcast_ref::<WriteRequest>() {
             Some(write) => write.request.is_some(),
             None => !matches!(C::NAME, "Flush" | "Truncate"),

@@ -40,10 +40,10 @@ pub struct Seen {
 }
 
 impl Seen {
-    /// The rows, if all three ways agree.
+    /// Returns the timestamp and the rows, which query, count and search must agree on.
     ///
     /// # Panics
-    /// If they don't.
+    /// If query, count and search differ.
     #[must_use]
     pub fn agreed(self) -> (Timestamp, BTreeMap<i64, i64>) {
         assert_eq!(
@@ -67,7 +67,8 @@ impl Nodes {
     /// old.
     ///
     /// # Errors
-    /// Those of the nodes; after ten conflicts without a newer manifest, the last one.
+    /// Fails with a node's error, or with the last conflict after ten conflicts without a newer
+    /// manifest.
     pub async fn read(&self, guarantee: Guarantee) -> Result<Seen, Failure> {
         let mut tries = 0;
         let mut commits_seen = 0;
@@ -169,8 +170,8 @@ impl Nodes {
         })
     }
 
-    /// Key and version number of every row. Each piece has about `bytes_max` bytes, and the rows
-    /// after those of the one before.
+    /// Reads the key and version number of every row, in consecutive pieces of about `bytes_max`
+    /// bytes.
     async fn rows_in_pieces(
         &self,
         mut query: NodeQuery,

@@ -46,13 +46,14 @@ pub struct Settings {
     pub wal: holdfast_wal::local::Options,
     /// Memory budget in bytes.
     pub budget: u64,
-    /// With this, the first stream-node and the worker read objects through a cache of so many bytes.
+    /// If set, the first stream-node and the worker read objects through a cache of this many
+    /// bytes.
     pub cache_bytes: Option<u64>,
     /// Number of shards of the collection.
     pub shards: u32,
     /// Number of channels for the shards.
     pub channels: u32,
-    /// Number of partitions of the collection. A row is in partition key modulo this.
+    /// Number of partitions of the collection. A row's partition is its key modulo this number.
     pub partitions: i64,
     /// Whether keys are strings.
     pub text_keys: bool,
@@ -69,7 +70,8 @@ impl Default for Settings {
             stream: holdfast_stream_node::Options {
                 linger: Duration::from_millis(60),
                 maintenance_interval: quick,
-                // Its puts would hit the faults that tests prepare for those of a flush.
+                // The archive's puts would hit the faults that tests prepare for the puts of a
+                // flush.
                 archive: false,
                 ..holdfast_stream_node::Options::default()
             },
@@ -101,7 +103,7 @@ impl Settings {
     /// Creates the collection.
     ///
     /// # Panics
-    /// If that fails.
+    /// If the collection can't be created.
     pub async fn create(&self, catalog: &Catalog, now: Timestamp) -> CollectionId {
         let Settings {
             shards,
@@ -173,7 +175,7 @@ pub struct Rig {
 pub struct Nodes {
     /// The collections.
     pub catalog: Arc<Catalog>,
-    /// The catalogs of the standbys, which follow it.
+    /// The catalogs of the standbys, which follow `catalog`.
     pub standby_catalogs: Vec<Arc<Catalog>>,
     /// The log.
     pub wal: Arc<FailingLog>,
@@ -193,7 +195,7 @@ pub struct Nodes {
     pub fleet: Fleet,
     /// The query-node.
     pub queries: Arc<QueryNodeService>,
-    /// Answers for flushed segments: that query-node, unless a test replaces it.
+    /// Answers reads of flushed segments. It is `queries`, unless a test replaces it.
     pub reads: Arc<dyn QueryNode>,
     /// What another query-node can be built from.
     pub query_components: holdfast_query_node::Components,
@@ -222,7 +224,7 @@ impl Rig {
     /// Starts all roles over an empty directory, with one loaded collection.
     ///
     /// # Panics
-    /// If that fails.
+    /// If the roles don't start.
     pub async fn new(settings: Settings) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let meta = FaultyMetaStore::new(Arc::new(MemoryStore::new()));
@@ -246,7 +248,7 @@ impl Rig {
     /// Stops the roles without closing anything, and starts new ones over what they left.
     ///
     /// # Panics
-    /// If they don't start.
+    /// If the roles don't start.
     pub async fn crash(&mut self) {
         self.stop().await;
         self.start().await;
@@ -267,10 +269,10 @@ impl Rig {
         );
     }
 
-    /// Starts the roles over what is there.
+    /// Starts the roles over the existing directories and metadata.
     ///
     /// # Panics
-    /// If they don't start.
+    /// If the roles don't start.
     pub async fn start(&mut self) {
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
         let meta: Arc<dyn MetaStore> = Arc::clone(&self.meta) as _;
@@ -318,7 +320,7 @@ impl Rig {
         let mut fleet = vec![Arc::new(streams)];
         let mut standby_catalogs = Vec::new();
         for n in 0..self.settings.standbys {
-            // Like another process: it shares only the stores.
+            // A standby has its own catalog, like another process that shares only the stores.
             let catalog = Catalog::open(Arc::clone(&meta), now).await;
             let store = Store::open_local(&self.dir.path().join("objects"));
             let store = Arc::new(store.expect("the store opens"));
@@ -423,7 +425,7 @@ impl Nodes {
     /// The collection's definition.
     ///
     /// # Panics
-    /// If it was dropped.
+    /// If the collection was dropped.
     #[must_use]
     pub fn meta(&self) -> Arc<CollectionMeta> {
         Arc::clone(
@@ -451,7 +453,7 @@ impl Nodes {
     /// channel.
     ///
     /// # Errors
-    /// Those of the stream-node.
+    /// Fails with the stream-node's error.
     pub async fn put(
         &self,
         rows: &[(i64, i64)],
@@ -464,7 +466,7 @@ impl Nodes {
     /// Like [`Self::put`], but fails if one of the keys was written after `unchanged_since`.
     ///
     /// # Errors
-    /// Those of the stream-node.
+    /// Fails with the stream-node's error.
     pub async fn put_unless(
         &self,
         rows: &[(i64, i64)],
@@ -482,7 +484,7 @@ impl Nodes {
     /// Writes rows of one shard as segments, like a large import.
     ///
     /// # Errors
-    /// Those of the stream-node.
+    /// Fails with the stream-node's error.
     pub async fn import(&self, rows: &[(i64, i64)], partitions: i64) -> Result<Timestamp, Failure> {
         let request = self.request(rows, partitions, false)?;
         Ok(self.fleet.write_segments(request).await?.ts)
@@ -529,7 +531,7 @@ impl Nodes {
     /// Deletes keys.
     ///
     /// # Errors
-    /// Those of the stream-node.
+    /// Fails with the stream-node's error.
     pub async fn delete(&self, keys: &[i64]) -> Result<Timestamp, Failure> {
         let meta = self.meta();
         let mut of: BTreeMap<u32, Vec<i64>> = BTreeMap::new();
@@ -563,7 +565,7 @@ impl Nodes {
     /// Flushes the collection.
     ///
     /// # Errors
-    /// Those of the stream-node.
+    /// Fails with the stream-node's error.
     pub async fn flush(&self) -> Result<(), Failure> {
         self.fleet.flush(self.collection.into()).await.map(drop)
     }
@@ -571,7 +573,7 @@ impl Nodes {
     /// The newest manifest of each shard that has one.
     ///
     /// # Panics
-    /// If one can't be read.
+    /// If a manifest can't be read.
     pub async fn newest(&self) -> Vec<Arc<Manifest>> {
         let mut found = Vec::new();
         for shard in self.meta().shard_ids() {
@@ -588,7 +590,7 @@ impl Nodes {
     /// Merges all segments of each shard and partition.
     ///
     /// # Errors
-    /// Those of the worker.
+    /// Fails with the worker's error.
     pub async fn compact(&self, drop_deleted_before: Timestamp) -> Result<(), Failure> {
         for manifest in self.newest().await {
             let mut of: BTreeMap<PartitionId, Vec<SegmentId>> = BTreeMap::new();
@@ -613,7 +615,7 @@ impl Nodes {
     /// Folds the delete logs of each shard into its segments.
     ///
     /// # Errors
-    /// Those of the worker.
+    /// Fails with the worker's error.
     pub async fn fold_delete_logs(&self) -> Result<(), Failure> {
         for shard in self.meta().shard_ids() {
             let job = CompactionJob {
@@ -632,7 +634,7 @@ impl Nodes {
     /// Builds every index of every segment.
     ///
     /// # Errors
-    /// Those of the worker.
+    /// Fails with the worker's error.
     pub async fn build_indexes(&self) -> Result<(), Failure> {
         for manifest in self.newest().await {
             for segment in &manifest.segments {
@@ -653,7 +655,7 @@ impl Nodes {
     /// Drops a partition like the coordinator.
     ///
     /// # Errors
-    /// Those of the catalog and of the stream-node.
+    /// Fails with the error of the catalog or the stream-node.
     pub async fn drop_partition(&self, name: &str) -> Result<(), Failure> {
         let id = self
             .meta()

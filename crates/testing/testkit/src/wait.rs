@@ -5,7 +5,7 @@ use std::time::Duration;
 /// Polls until the condition holds, for about a minute at most.
 ///
 /// # Panics
-/// If it does not hold by then.
+/// If the condition does not hold in time.
 pub async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     for _ in 0..6_000 {
         if holds().await {

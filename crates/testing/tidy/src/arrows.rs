@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-/// Stands for all crates that are listed above the one that has it.
+/// In a crate's list of allowed dependencies, stands for all crates that are listed above it.
 const ALL_ABOVE: &str = "*";
 
 /// Each crate of the workspace, with the crates of the workspace that it may depend on. The check
@@ -78,13 +78,14 @@ pub const ARROWS: &[(&str, &str)] = &[
     ("members", "types proto runtime meta node-api"),
     // Who may log in, and who may do what. The proxy and the HTTP endpoints of every process ask it.
     ("access", "types runtime proto meta"),
-    // What every service of the public port asks before it answers. `node-api` to measure disk usage.
+    // The checks that every service of the public port makes before it answers. `node-api` to
+    // measure disk usage.
     ("admission", "types runtime proto meta node-api members access"),
-    // The same traits over all members of a cluster: they select the node to ask, fall back to
-    // others, and merge answers.
+    // The traits of `node-api` over all members of a cluster: they select the node to ask, fall
+    // back to others, and merge answers.
     ("routing", "types segment runtime meta members node-api"),
-    // The same traits over gRPC. `meta` because nodes wait for each other's catalogs, `wal-protocol` for
-    // the cluster's id.
+    // The traits of `node-api` over gRPC. `meta` because nodes wait for each other's catalogs,
+    // `wal-protocol` for the cluster's id.
     ("node-rpc", "geometry tls types expr index segment runtime proto meta wal-protocol node-api"),
     // Connections to the public ports of other regions. `node-rpc` for how a failure travels.
     ("sites", "types runtime node-rpc"),
@@ -101,7 +102,7 @@ pub const ARROWS: &[(&str, &str)] = &[
     // in backups.
     ("restore", "types crypto expr index segment runtime proto meta storage backup access jobs wal scan \
         history node-api"),
-    // `index` for the memory that building one needs.
+    // Uses `index` to estimate the memory that an index build needs.
     ("coordinator", "types expr index segment runtime proto meta storage backup access jobs scan \
         wal node-api restore"),
     // `segment` and `index` for the search that is sent out and the hits that are merged, `row-files` for

@@ -1,11 +1,13 @@
-//! A `match` on a data type has no catch-all arm, so that the compiler names it when a type is added.
+//! Checks that a `match` on a data type has no catch-all arm, so that the compiler flags the
+//! `match` when a type is added.
 
 use crate::sources::Source;
 
 const TYPES: [&str; 3] = ["DataType::", "Category::", "VectorType::"];
 
-/// Finds the arms that name no type, and follow one that does. Arms with a guard or with `None` hide no
-/// type from the compiler. The text must be formatted by `rustfmt`; its tests are left out.
+/// Finds catch-all arms that follow an arm which names a data type. Arms with a guard or with
+/// `None` hide no type from the compiler, and are allowed. The text must be formatted by `rustfmt`;
+/// its tests are skipped.
 #[must_use]
 pub fn check(Source { path, text }: Source<'_>) -> Vec<String> {
     let lines: Vec<&str> = text.lines().take_while(|l| *l != "mod tests {").collect();

@@ -47,9 +47,9 @@ impl Kind {
 /// A metric as the code records it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Metric {
-    /// How it is exposed.
+    /// How the metric is exposed.
     pub kind: Kind,
-    /// Names of its labels, sorted.
+    /// Names of the metric's labels, sorted.
     pub labels: Vec<String>,
 }
 

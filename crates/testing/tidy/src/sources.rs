@@ -108,7 +108,7 @@ const MAY_SLEEP: &[&str] = &[
     "crates/roles/coordinator/src/tests/world.rs",
     "crates/testing/testkit/tests/roles/nodes.rs",
     "crates/testing/testkit/tests/roles/random.rs",
-    // On a simulated or a paused clock.
+    // These tests sleep on a simulated or a paused clock.
     "crates/testing/sim-os/tests/os.rs",
     "crates/testing/mock-s3/tests/bucket.rs",
     "crates/past/backup/tests/simulated/main.rs",

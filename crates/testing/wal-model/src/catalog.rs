@@ -4,16 +4,16 @@ use crate::properties as p;
 use crate::rules::Rules;
 use crate::scope::{Losses, Scope};
 
-/// A broken variant, and the promise that it must violate.
+/// A broken variant of the protocol, and the property that it must violate.
 #[derive(Clone, Copy, Debug)]
 pub struct Mutant {
-    /// Its name in the table.
+    /// The variant's name in the table of results.
     pub name: &'static str,
     /// The rules, with one of them broken.
     pub rules: Rules,
-    /// The scope in which it is caught.
+    /// The scope in which the variant is caught.
     pub scope: Scope,
-    /// The promise that breaks.
+    /// The property that the variant violates.
     pub breaks: &'static str,
 }
 
@@ -111,7 +111,7 @@ pub const ROLL: Scope = Scope {
     ..Scope::BASE
 };
 
-/// The same with a loss at any time.
+/// Like [`ROLL`], with a loss at any time.
 pub const ROLL_ONE_LOSS: Scope = Scope {
     name: "roll to another node-set, one loss",
     appends: 1,
@@ -151,7 +151,7 @@ pub const FINISH_AND_READ: Scope = Scope {
     ..Scope::BASE
 };
 
-/// Explored completely for every change.
+/// The scopes that the tests explore completely.
 pub const SMALL: &[Scope] = &[
     RACE,
     RACE_ONE_LOSS,
@@ -164,7 +164,7 @@ pub const SMALL: &[Scope] = &[
     FINISH_AND_READ,
 ];
 
-/// Explored by a separate command.
+/// The scopes that are too large for the tests, and are explored by a separate command.
 pub const LARGE: &[Scope] = &[
     Scope {
         name: "large: roll, one loss, two appends",

@@ -18,7 +18,7 @@ pub struct Outcome {
     pub generated: usize,
     /// Length of the longest path.
     pub depth: usize,
-    /// How long it took.
+    /// How long the exploration took.
     pub time: Duration,
     /// Whether all states were explored.
     pub is_complete: bool,
@@ -29,7 +29,7 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// Whether all promises held, and everything was observed that should be.
+    /// Whether all properties held, and every expected event was observed.
     #[must_use]
     pub fn holds(&self) -> bool {
         self.is_complete && self.violated.is_empty() && self.unseen.is_empty()

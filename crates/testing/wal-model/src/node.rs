@@ -8,7 +8,7 @@ use crate::state::{Lsn, Node, SealReply, State};
 pub enum Authority {
     /// The disk is the one that the segment names, so both "yes" and "no" count.
     Authoritative,
-    /// The disk is another one, or an older state of it, so neither counts.
+    /// The disk is another one, or was restored to an older state, so none of its answers count.
     DataLoss,
     /// The node is not in the segment's node-set.
     UnknownSegment,

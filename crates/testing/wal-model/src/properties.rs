@@ -139,7 +139,7 @@ fn is_failover_done(s: &State) -> bool {
     s.head.is_open && s.head.epoch > 1
 }
 
-/// All promises, and what must be observed in this scope.
+/// All properties that must hold, and the events that must be observed in this scope.
 #[must_use]
 pub fn all(log: &QuorumLog) -> Vec<Property<QuorumLog>> {
     let mut all = vec![

@@ -149,8 +149,8 @@ pub fn crash(log: &QuorumLog, before: &State, p: usize) -> Option<State> {
 /// The end that a new recoverer would seal if it ran alone and undisturbed from `state`; `None` if
 /// it would not reach OPEN.
 ///
-/// It follows the rules above in place of the last writer, whose own recovery is assumed to have
-/// crashed.
+/// The new recoverer follows this module's rules in place of the last writer, whose own recovery is
+/// assumed to have crashed.
 #[must_use]
 pub fn end_if_alone(log: &QuorumLog, state: &State) -> Option<Lsn> {
     let p = log.scope.writers() - 1;

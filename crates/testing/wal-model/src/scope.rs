@@ -39,7 +39,7 @@ impl Losses {
 /// The size of one exploration.
 #[derive(Clone, Copy, Debug)]
 pub struct Scope {
-    /// Its name in the table.
+    /// The scope's name in the table of results.
     pub name: &'static str,
     /// The zone of each node. The length is the number of nodes.
     pub zones: &'static [u8],
@@ -61,8 +61,9 @@ pub struct Scope {
     /// Number of losses. A second one happens only after a failover that began after the first one
     /// has finished: until then, the log does not promise a second copy.
     pub loss_count: u8,
-    /// Accepting and syncing are separate steps. Otherwise they are one: for other processes, an
-    /// entry that is only in a node's memory is the same as a message that is still in flight.
+    /// Whether accepting and syncing an entry are separate steps. They can be one step, because for
+    /// other processes an entry that is only in a node's memory is the same as a message that is
+    /// still in flight.
     pub sync_is_a_step: bool,
     /// Writers crash in a separate step. Otherwise a crash means that a writer never takes a step
     /// again, which every exploration contains anyway.

@@ -32,7 +32,7 @@ pub type Append = u8;
 pub struct Head {
     /// The highest claim.
     pub epoch: Epoch,
-    /// OPEN or RECOVERING.
+    /// Whether the log is OPEN rather than RECOVERING.
     pub is_open: bool,
     /// The last segment.
     pub segment: u8,
@@ -41,13 +41,13 @@ pub struct Head {
 /// A segment's descriptor, and what its writer has written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Segment {
-    /// The epoch that opened it; 0 if it does not exist.
+    /// The epoch that opened the segment; 0 if the segment does not exist.
     pub epoch: Epoch,
-    /// Its first position.
+    /// The segment's first position.
     pub first: Lsn,
-    /// Its last position, once SEALED.
+    /// The segment's last position, once it is SEALED.
     pub last: Option<Lsn>,
-    /// The last position that its writer has assigned.
+    /// The last position that the segment's writer has assigned.
     pub written: Lsn,
     /// The entries at `first..=written`, by position - 1.
     pub entries: [Append; LSNS],
@@ -73,9 +73,9 @@ pub struct SegmentCopy {
     /// The storage id that the segment's descriptor names for this node; 0 if the node is not in
     /// the node-set.
     pub named: u8,
-    /// Accepted up to here, possibly only in memory.
+    /// The last position that the node has accepted, possibly only in memory.
     pub len: Lsn,
-    /// Durable up to here.
+    /// The last durable position.
     pub durable: Lsn,
     /// The highest length that the node has acknowledged to the writer.
     pub acked: Lsn,
@@ -86,7 +86,7 @@ pub struct SegmentCopy {
 }
 
 impl SegmentCopy {
-    /// The whole state and its index, in one number that is not 0.
+    /// Packs all fields and the index `at` into one non-zero number, for hashing.
     fn packed(&self, at: u8) -> u64 {
         u64::from_le_bytes([
             self.named,
@@ -100,7 +100,7 @@ impl SegmentCopy {
         ])
     }
 
-    /// Everything up to here can be read.
+    /// Returns the position up to which all entries can be read.
     #[must_use]
     pub fn certain(&self) -> Lsn {
         if self.rot == 0 {
@@ -120,7 +120,7 @@ impl SegmentCopy {
 /// A node's answer to a Seal. Answers without authority do not count and are not stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SealReply {
-    /// Whether it has arrived.
+    /// Whether the answer has arrived.
     pub arrived: bool,
     /// The node holds everything up to here. After an acknowledged Repair, this is the
     /// repaired end.
@@ -130,7 +130,7 @@ pub struct SealReply {
 }
 
 impl SealReply {
-    /// The whole state and its index, in one number that is not 0.
+    /// Packs all fields and the index `at` into one non-zero number, for hashing.
     fn packed(&self, at: u8) -> u64 {
         u64::from_le_bytes([
             u8::from(self.arrived),
@@ -149,9 +149,9 @@ impl SealReply {
 /// nodes that no rule can distinguish can be sorted, which turns many states into one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Node {
-    /// Lost for good.
+    /// Whether the node is lost for good.
     pub is_lost: bool,
-    /// The identity of its disk, from 1.
+    /// The identity of the node's disk, from 1.
     pub storage: u8,
     /// The highest epoch promised.
     pub promise: Epoch,
@@ -159,9 +159,9 @@ pub struct Node {
     pub promise_durable: Epoch,
     /// The highest promise that was reported to anyone under this storage id.
     pub promise_reported: Epoch,
-    /// Its copy of each segment.
+    /// The node's copy of each segment.
     pub copies: [SegmentCopy; SEGMENTS],
-    /// Its answers to each writer that recovers the log.
+    /// The node's answer to each writer that recovers the log.
     pub replies: [SealReply; WRITERS],
 }
 
@@ -195,32 +195,32 @@ impl Hash for Node {
 /// What a writer is doing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Phase {
-    /// It has not claimed an epoch.
+    /// The writer has not claimed an epoch.
     #[default]
     Idle,
-    /// It has claimed an epoch, and collects the answers to its Seals.
+    /// The writer has claimed an epoch, and collects the answers to its Seals.
     Sealing,
-    /// It has decided on an end, and copies the tail.
+    /// The writer has decided on an end, and copies the tail.
     Repairing {
-        /// The end that it will propose.
+        /// The end that the writer will propose.
         end: Lsn,
     },
-    /// It writes.
+    /// The writer appends entries.
     Writing,
-    /// It has crashed.
+    /// The writer has crashed.
     Crashed,
 }
 
 /// A process that recovers the log and then writes it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Writer {
-    /// The epoch that it has claimed; 0 if none.
+    /// The epoch that the writer has claimed; 0 if none.
     pub epoch: Epoch,
-    /// What it is doing.
+    /// What the writer is doing.
     pub phase: Phase,
-    /// The segment it recovers or writes.
+    /// The segment that the writer recovers or writes.
     pub segment: u8,
-    /// Everything up to here is committed, as far as it knows.
+    /// The last position that the writer knows to be committed.
     pub committed: Lsn,
 }
 
@@ -354,7 +354,7 @@ impl State {
         set
     }
 
-    /// The entry at `lsn` becomes visible for good.
+    /// Records that the entry at `lsn` is committed, and so visible for good.
     pub fn commit(&mut self, lsn: Lsn, entry: Append) {
         let committed = &mut self.history.committed[usize::from(lsn) - 1];
         if *committed == 0 {

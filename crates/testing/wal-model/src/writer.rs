@@ -117,7 +117,7 @@ pub fn roll(log: &QuorumLog, before: &State, p: usize, node_set: u8) -> Option<S
     Some(after)
 }
 
-/// The segment is sealed at `last`, for good.
+/// Seals the segment at index `at` for good, with `last` as its end.
 pub(crate) fn set_last(state: &mut State, at: usize, last: Lsn) {
     let segment = &mut state.segments[at];
     if segment.last.is_some_and(|was| was != last) {

@@ -89,8 +89,8 @@ fn every_broken_variant_is_caught() {
     }
 }
 
-/// A published log had this rule and lost data: there are two answers, and the shorter one is
-/// trusted.
+/// The broken rule trusts the shorter of two answers to a Seal. A published log had this rule and
+/// lost data.
 #[test]
 fn the_counterexample_of_the_writers_rule_can_be_read() {
     let mutant = &MUTANTS[0];

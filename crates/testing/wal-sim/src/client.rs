@@ -28,7 +28,7 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// A process ended, so the outcome of its appends is unknown.
+    /// Forgets the pending appends of a process that ended, because their outcome is unknown.
     pub(crate) fn forget(&mut self, process: usize) {
         self.waiting.retain(|_, (_, asked)| *asked != process);
     }

@@ -34,8 +34,8 @@ enum Kind {
 pub(crate) enum Synced {
     /// Everything is durable.
     Done,
-    /// The disk was too full for some of it. All submitted writes are decided, and this is the
-    /// durable state.
+    /// The disk was too full for some of the writes. All submitted writes are decided, and this is
+    /// the durable state.
     Full(NodeImage),
     /// The disk failed.
     Failed,
@@ -54,7 +54,7 @@ pub(crate) struct Found {
     pub(crate) image: NodeImage,
     /// The disk's generation before this start.
     pub(crate) generation: u64,
-    /// Whether something was lost that looks as if it had never existed.
+    /// Whether the disk lost a record without a trace, as if it had never been written.
     pub(crate) damaged: bool,
 }
 

@@ -314,7 +314,7 @@ impl World {
         for n in 0..NODES {
             self.nodes[n].paused = Duration::ZERO;
             if self.kept_down == Some(n) {
-                // If its restart is already scheduled, it comes back nevertheless.
+                // If the node's restart is already scheduled, it comes back nevertheless.
                 self.set_free_space(n, FreeSpace::Enough);
                 continue;
             }

@@ -24,7 +24,7 @@ pub(crate) struct SimNode {
     pub(crate) name: Arc<str>,
     pub(crate) zone: Zone,
     pub(crate) disk: Disk,
-    /// `None` if the process is not running.
+    /// The node's state machine; `None` if the process is not running.
     pub(crate) machine: Option<Node>,
     pub(crate) life: u32,
     pub(crate) paused: Duration,
@@ -37,7 +37,7 @@ pub(crate) struct SimNode {
     pub(crate) snapshot: Option<Disk>,
     /// Whether a write to the disk was misdirected. The node is then restarted when the faults end.
     pub(crate) misdirected: bool,
-    /// The state of its maintenance, by log.
+    /// The state of the node's maintenance, by log.
     pub(crate) maintenance: BTreeMap<ChannelId, LogMaintenance>,
 }
 
@@ -148,7 +148,7 @@ impl World {
         Ok(())
     }
 
-    /// The process ends. Some of the writes that were submitted but not synced may survive.
+    /// Crashes log-node `n`. Some of the writes that were submitted but not synced may survive.
     pub(crate) fn node_crash(&mut self, n: usize) {
         let Self {
             nodes,

@@ -43,7 +43,7 @@ pub(crate) struct ProcessLog {
     pub(crate) writer: Option<Writer>,
     /// Entries that the writer sent and that are not committed.
     given: BTreeMap<Lsn, Entry>,
-    /// Holders of the segments that it writes.
+    /// Holders of the segments that the writer appends to.
     segments: BTreeMap<LogSegment, Copies>,
     pub(crate) recoverer: Option<Recoverer>,
     detector: Detector,

@@ -90,7 +90,8 @@ struct ObservedLog {
     acknowledged_since: u64,
     /// The position up to which a reader has come since the faults ended.
     read_since: Lsn,
-    /// The position that it must reach: the first record that was acknowledged since.
+    /// The position that a reader must reach: the first record that was acknowledged after the
+    /// faults ended.
     read_goal: Lsn,
     /// The log segment that was open when the faults ended.
     segment_at_end: LogSegment,
@@ -206,8 +207,8 @@ impl Checker {
         self.observed().logs.entry(log).or_default().writer
     }
 
-    /// The writer of `epoch` was confirmed. When it asked, `newest` was the highest epoch that had
-    /// an append acknowledged.
+    /// Checks a confirmation that the writer of `epoch` received. When the writer asked, `newest`
+    /// was the highest epoch that had an append acknowledged.
     pub(crate) fn confirmed(&self, log: ChannelId, epoch: Epoch, newest: Epoch) {
         let observed = &mut *self.observed();
         observed.note(format_args!("log {log}: {epoch} still writes"));
@@ -222,7 +223,7 @@ impl Checker {
         }
     }
 
-    /// A journal gets these records.
+    /// Notes that these records were submitted to a node's journal.
     pub(crate) fn given(&self, node: &str, records: &[NodeRecord]) {
         let observed = &mut *self.observed();
         for record in records {
@@ -245,7 +246,7 @@ impl Checker {
         }
     }
 
-    /// These entries are synced on a disk.
+    /// Records that these entries are synced on a disk.
     pub(crate) fn durable<'a>(
         &self,
         disk: StorageId,
@@ -257,7 +258,7 @@ impl Checker {
         }
     }
 
-    /// A node gives this answer.
+    /// Checks an answer that a node gives.
     pub(crate) fn answered(&self, node: &str, reply: &Reply) {
         let observed = &mut *self.observed();
         observed.note(format_args!("{node}: {}", brief_answer(&reply.answer)));
@@ -267,7 +268,7 @@ impl Checker {
         }
     }
 
-    /// This disk is known to have lost data.
+    /// Records that a disk has lost data, so that its answers are not checked.
     pub(crate) fn distrust(&self, disk: StorageId) {
         self.observed().distrusted.insert(disk);
     }
@@ -284,7 +285,7 @@ impl Checker {
         self.observed().held(held);
     }
 
-    /// The metadata of a log has changed to this.
+    /// Checks and records a log's new metadata.
     pub(crate) fn metadata(&self, log: ChannelId, view: LogView) {
         let observed = &mut *self.observed();
         if let (Some(head), Some((segment, last))) = (&view.head, view.last()) {
@@ -328,7 +329,7 @@ impl Checker {
         observed.counts.rolled += u64::from(rolled && observed.violation.is_none());
     }
 
-    /// A log was opened; its last entry is `last`.
+    /// Records that a log was opened with `last` as its last entry.
     pub(crate) fn opened(&self, log: ChannelId, epoch: Epoch, last: Lsn) {
         let observed = &mut *self.observed();
         observed.note(format_args!("log {log}: opened by {epoch} after {last}"));
@@ -348,7 +349,7 @@ impl Checker {
         }
     }
 
-    /// The append of `serial` by the writer of `epoch` has this outcome.
+    /// Checks the outcome of the append of `serial` by the writer of `epoch`.
     pub(crate) fn decided(
         &self,
         log: ChannelId,
@@ -385,7 +386,7 @@ impl Checker {
         }
     }
 
-    /// A reader that expects `next` got this entry.
+    /// Checks an entry that a reader received when it expected position `next`.
     pub(crate) fn delivered(&self, log: ChannelId, next: Lsn, given: &WalEntry) {
         let observed = &mut *self.observed();
         observed.counts.read += 1;
@@ -396,7 +397,7 @@ impl Checker {
         observed.held(held);
     }
 
-    /// A reader has read everything up to here, from the first entry on.
+    /// Records that a reader has read everything from the first entry up to `lsn`.
     pub(crate) fn read_through(&self, log: ChannelId, lsn: Lsn) {
         let observed = &mut *self.observed();
         if observed.faults_are_over {
@@ -405,14 +406,14 @@ impl Checker {
         }
     }
 
-    /// Entries up to `upto` are no longer needed.
+    /// Records that entries up to `upto` are no longer needed.
     pub(crate) fn released(&self, log: ChannelId, upto: Lsn) {
         let observed = &mut *self.observed();
         observed.note(format_args!("log {log}: not needed through {upto}"));
         observed.invariants.released(log, upto);
     }
 
-    /// A reader was told that the log begins at `first`.
+    /// Checks the answer to a reader that the log begins at `first`.
     pub(crate) fn skipped(&self, log: ChannelId, first: Lsn) {
         let observed = &mut *self.observed();
         let held = observed.invariants.skipped(log, first);
@@ -453,15 +454,16 @@ impl Checker {
         })
     }
 
-    /// All logs work again. What has ended by now must soon have all its copies.
+    /// Starts the re-replication phase, once all logs work again. Segments that are sealed by now
+    /// must soon have all their copies.
     pub(crate) fn start_re_replication(&self) {
         for log in self.observed().logs.values_mut() {
             log.segment_when_live = log.view.last().map_or(LogSegment(0), |(last, _)| last);
         }
     }
 
-    /// Whether every log segment that had ended by then is in object storage or has all its copies.
-    /// `holds` returns what a disk has.
+    /// Checks that every log segment that was sealed before the re-replication phase is in object
+    /// storage or has all its copies. `holds` returns how far a disk holds a segment.
     ///
     /// # Errors
     /// [`Violation`] of invariant 10. It counts only after the time for re-replication.

@@ -84,7 +84,7 @@ struct JournalState {
 
 #[derive(Debug)]
 struct Submission {
-    /// None: raise the generation.
+    /// The records to append, or `None` for a request to raise the generation.
     records: Option<Vec<NodeRecord>>,
     bytes: u64,
     outcome: oneshot::Sender<Result<(), AppendError>>,
@@ -226,7 +226,7 @@ impl OpenJournal {
         !state.writing.is_empty()
     }
 
-    /// Called when nothing has arrived for a while.
+    /// Marks the journal's last batch as durable. Called when nothing has arrived for a while.
     fn settle(&self) {
         if let Some(journal) = &mut self.0.lock().journal {
             journal.mark_durable();

@@ -40,7 +40,7 @@ struct MetaState {
     delay_max: Duration,
     /// Probability that a transaction is lost, or its answer is, or it takes effect late.
     lost: f64,
-    /// Probability that a checker ends at a change.
+    /// Probability that a watch breaks when it delivers a change.
     watch_lost: f64,
     late: Vec<(Duration, Txn)>,
     checker: Checker,

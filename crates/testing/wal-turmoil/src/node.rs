@@ -259,7 +259,8 @@ impl SimNode {
         checker.note(format_args!("{problem}"));
         let state = &mut *self.state.lock();
         state.could_not_start = true;
-        // This is allowed only if the disk may lose data, or is failing at present.
+        // Failing to open the journal is allowed only if the disk has lost data, or is failing at
+        // present.
         if !state.has_lost_data && !state.is_failing {
             checker.violated(13, ChannelId(0), problem);
         }

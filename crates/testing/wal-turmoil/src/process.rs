@@ -119,7 +119,7 @@ impl Life {
             };
             match self.read_upload(log, &upload).await {
                 Ok(entries) => self.checker.uploaded(log, &upload, &entries),
-                // It may be available again later.
+                // Object storage may be available again later.
                 Err(LogStoreError::Unavailable { .. }) => {}
                 Err(error) => self.checker.not_uploaded(log, &upload, &error.to_string()),
             }

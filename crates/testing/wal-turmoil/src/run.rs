@@ -29,7 +29,7 @@ use crate::{
 const STEP: Duration = Duration::from_millis(1);
 /// Maximum time after the faults in which all logs must work again.
 const LIVENESS_MAX: Duration = Duration::from_secs(60);
-/// Maximum time after that in which every entry must have all its copies again, or be in object
+/// Maximum time, once all logs work again, until every entry has all its copies or is in object
 /// storage.
 const RE_REPLICATION_MAX: Duration = Duration::from_secs(30);
 /// Time between two checks of the copies.

@@ -19,7 +19,7 @@ pub struct Run {
     pub passed: bool,
     /// What the process printed.
     pub output: String,
-    /// The numbers of its summary line: see [`line`].
+    /// The numbers in the run's summary line: see [`line`].
     pub figures: Vec<(String, u64)>,
     /// Hash of all events.
     pub trace_hash: String,

@@ -19,9 +19,9 @@ pub struct Lost {
     pub since: Option<Instant>,
 }
 
-/// Checks a history until `until`, and all rows of a copy that was made then. What was acknowledged by
-/// `complete` must be in the copy, and of later writes any may be missing as a whole. Nothing else may
-/// be there.
+/// Checks the history up to `until`, and the rows of a copy that was made at that time. Writes
+/// acknowledged by `complete` must be in the copy. Each later write must be there completely or not
+/// at all, and the copy may contain nothing else.
 #[must_use]
 pub fn check_copy(
     events: &[(Instant, Event)],
@@ -51,7 +51,7 @@ pub fn check_copy(
             lost.rows += 1;
             lost.since = Some(lost.since.map_or(at, |since| since.min(at)));
         }
-        // A key without a row may have had none yet, or none any more.
+        // A key without a row is ambiguous: the row may not be written yet, or deleted already.
         if serial.is_some() || steps.iter().all(|step| step.holds.is_some()) {
             for (at, step) in steps.iter().enumerate() {
                 let (there, absent) = writes.entry(step.write).or_default();

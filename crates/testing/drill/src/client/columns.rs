@@ -85,7 +85,7 @@ fn floats(dim: usize, data: Vec<f32>) -> FieldData {
     }
 }
 
-/// This many rows with any values, and without keys.
+/// Returns the columns of `rows` rows with arbitrary values and without keys.
 pub(super) fn any_columns(rows: usize, dim: usize) -> Vec<FieldData> {
     let vectors = (0..rows * dim).map(|at| at as f32).collect();
     vec![

@@ -16,11 +16,11 @@ use crate::{
 /// What a copy must have.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CopyOf {
-    /// All writes that were acknowledged by this moment.
+    /// The copy must have all writes that were acknowledged by this moment.
     pub(crate) acknowledged: Option<Instant>,
-    /// All writes before the last flush that had ended by this moment.
+    /// The copy must have all writes from before the last flush that had ended by this moment.
     pub(crate) flushed: Option<Instant>,
-    /// Nothing that was written after this moment.
+    /// The copy must have nothing that was written after this moment.
     pub(crate) until: Instant,
 }
 
@@ -28,7 +28,7 @@ impl Load {
     /// Stops the clients.
     ///
     /// # Errors
-    /// One of them panicked.
+    /// Fails if a client panicked.
     pub(crate) async fn stop(&mut self) -> anyhow::Result<()> {
         self.recorder.stopping.store(true, Ordering::Relaxed);
         while let Some(ended) = self.tasks.join_next().await {
@@ -68,7 +68,7 @@ impl Load {
         Ok((violations, lost))
     }
 
-    /// When the last flush of a collection started that had succeeded by `moment`.
+    /// Returns the start time of the collection's last flush that had succeeded by `moment`.
     fn flushed_by(&self, name: &str, moment: Instant) -> Option<Instant> {
         let flushes = self.recorder.flushes.lock();
         let flushes = flushes

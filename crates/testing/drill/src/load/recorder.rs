@@ -25,11 +25,11 @@ const ERRORS_MAX: usize = 60;
 /// The creation of a collection, which is dropped again: its times and its result.
 #[derive(Clone, Copy, Debug)]
 pub struct Definition {
-    /// When it started.
+    /// When the creation started.
     pub began: Instant,
-    /// When it ended.
+    /// When the creation ended.
     pub ended: Instant,
-    /// Whether it succeeded.
+    /// Whether the creation succeeded.
     pub done: bool,
 }
 

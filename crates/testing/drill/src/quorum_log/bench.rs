@@ -293,7 +293,7 @@ struct Loss {
     disk: Latencies,
     /// Appends after the loss that took more than three times the 99th percentile before it.
     slow: usize,
-    /// Those of them during which the disk did not stall.
+    /// Number of slow appends during which the disk did not stall.
     slow_unexplained: usize,
 }
 

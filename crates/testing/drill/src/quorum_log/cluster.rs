@@ -47,7 +47,7 @@ pub struct LogSetup {
 /// How often log-nodes run maintenance: uploads, new copies, clean-up and scrubbing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Maintenance {
-    /// Very often, so that they are ready for the next fault.
+    /// Very often, so that the log-nodes are ready for the next fault.
     Frequent,
     /// Never. Uploads would go to the disk that is measured, while in production object storage is
     /// elsewhere.
@@ -140,14 +140,14 @@ impl LogCluster {
     /// Starts a stopped log-node and waits until it is ready.
     ///
     /// # Errors
-    /// It exited, or is not ready in time.
+    /// Fails if the log-node exits, or is not ready in time.
     pub async fn start_node(&mut self, node: usize) -> anyhow::Result<()> {
         let at = node + 1;
         self.processes.launch(at)?;
         self.processes.ready(READY_TIMEOUT, at..=at).await
     }
 
-    /// etcd.
+    /// The etcd process.
     #[must_use]
     pub fn etcd(&self) -> &Process {
         &self.processes.members[0].process

@@ -15,13 +15,13 @@ const HEADER: usize = 16;
 /// How an append ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AppendOutcome {
-    /// It has not ended.
+    /// The append has not ended.
     UnderWay,
-    /// It is durable at this position.
+    /// The record is durable at this position.
     Acked(Lsn),
-    /// It is certainly not in the log.
+    /// The record is certainly not in the log.
     Rejected,
-    /// It may be in the log.
+    /// The record may be in the log.
     Unknown,
 }
 
@@ -80,11 +80,11 @@ struct Attempt {
 /// Numbers of appends by outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Durable.
+    /// Appends that were acknowledged as durable.
     pub acked: u64,
-    /// Certainly not in the log.
+    /// Appends that are certainly not in the log.
     pub rejected: u64,
-    /// Possibly in the log.
+    /// Appends that may be in the log.
     pub unknown: u64,
 }
 
@@ -92,7 +92,7 @@ pub struct Counts {
 #[derive(Debug)]
 pub struct History {
     log: ChannelId,
-    /// By serial number.
+    /// All appends, indexed by serial number.
     attempts: Vec<Attempt>,
     /// What readers received, by position.
     seen: BTreeMap<Lsn, (u64, Epoch)>,

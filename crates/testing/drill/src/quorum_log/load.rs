@@ -43,7 +43,7 @@ struct AckTimes {
 /// One log under load.
 #[derive(Debug)]
 pub struct Log {
-    /// Its channel.
+    /// The log's channel.
     pub channel: ChannelId,
     /// What was appended and read.
     pub history: Mutex<History>,

@@ -87,12 +87,12 @@ impl fmt::Display for FaultKind {
 /// Effects of one kind of fault.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Effect {
-    /// How often it was injected.
+    /// How often the fault was injected.
     pub count: u64,
     /// Longest time without an acknowledgement in any log, from the start of the fault until all
     /// logs had recovered.
     pub gap_max: Duration,
-    /// The same, summed over all injections.
+    /// The longest time without an acknowledgement in each injection, summed over all injections.
     pub gap_sum: Duration,
     /// Longest time from the end of the fault until all logs accepted appends.
     pub recovery_max: Duration,
@@ -102,7 +102,7 @@ pub struct Effect {
 pub struct Nemesis {
     /// The cluster.
     pub cluster: LogCluster,
-    /// Its logs, which are under load.
+    /// The cluster's logs, which are under load.
     pub logs: Vec<Arc<Log>>,
     /// Effects so far, by kind of fault.
     pub effects: BTreeMap<FaultKind, Effect>,
@@ -316,7 +316,7 @@ impl Nemesis {
         self.cluster.nodes_mut()[node].process.kill().await?;
         self.cluster.nodes()[node].flip_journal_bits(&mut self.rng, FLIPS)?;
         if let Err(error) = self.cluster.start_node(node).await {
-            // It may refuse to start if it reports why.
+            // The log-node may refuse to start if it reports why.
             let error = format!("{error:#}");
             tracing::info!(error, "a damaged node does not start");
         }

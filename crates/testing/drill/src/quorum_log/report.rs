@@ -18,7 +18,7 @@ pub struct Report {
     pub plan: Plan,
     /// Whether processes had their own network namespaces, and one log-node a small disk.
     pub isolated: bool,
-    /// Duration.
+    /// How long the run took.
     pub took: Duration,
     /// Effects by kind of fault.
     pub effects: BTreeMap<FaultKind, Effect>,
@@ -68,7 +68,7 @@ impl Report {
         self.violations.counts.is_empty()
     }
 
-    /// As JSON.
+    /// Formats the report as JSON.
     #[must_use]
     pub fn to_json(&self) -> Value {
         let mut faults = Map::new();
@@ -97,7 +97,7 @@ impl Report {
         report
     }
 
-    /// As a table.
+    /// Formats the report as a table.
     #[must_use]
     pub fn to_table(&self) -> String {
         let mut table = format!(

@@ -173,7 +173,7 @@ pub(super) async fn restore_undo(testbed: &mut Testbed) -> anyhow::Result<()> {
     testbed.during(books.remove()).await?
 }
 
-/// What happens to a file.
+/// A function that damages a file.
 type Damage = fn(&Path) -> anyhow::Result<()>;
 
 /// Alters, truncates and deletes an object of a backup. Each time the backup must be refused without

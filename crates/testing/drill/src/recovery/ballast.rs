@@ -20,7 +20,7 @@ const DIM: usize = 128;
 const ROWS: usize = 500;
 const EVERY: Duration = Duration::from_millis(50);
 
-/// The running client. Its collection has one shard, so one channel takes all of it.
+/// The running client. Its collection has one shard, so one channel takes the whole load.
 pub(super) struct Ballast {
     client: Client,
     writing: JoinHandle<Written>,

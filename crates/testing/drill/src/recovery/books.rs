@@ -1,4 +1,4 @@
-//! A collection whose definition and rows must be the same afterwards.
+//! A collection whose definition and rows must be unchanged after a recovery.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::{
 
 /// Name of the collection.
 pub(super) const NAME: &str = "books";
-/// Its alias.
+/// The collection's alias.
 pub(super) const ALIAS: &str = "novels";
 /// A collection that was dropped, and must not come back.
 const DROPPED: &str = "dropped";
@@ -41,7 +41,7 @@ impl Books {
     /// Creates the collection with one page of rows, its alias, and a collection that it drops again.
     pub(super) async fn create_unflushed(testbed: &Testbed) -> anyhow::Result<Self> {
         let mut client = Client::new(testbed.cluster.public_api()?, 0, ANSWER_MAX);
-        // All of these can be repeated when their outcome is unknown.
+        // All of these calls can be repeated when their outcome is unknown.
         retry(&mut client, async |client| {
             client.create(DROPPED, CollectionSpec::default()).await?;
             client.create(NAME, CollectionSpec::default()).await
@@ -95,7 +95,7 @@ impl Books {
         retry(&mut self.client, async |client| client.flush(NAME).await).await
     }
 
-    /// Asks another server from now on.
+    /// Sends all later requests through `client`, which belongs to another server.
     pub(super) fn move_to(&mut self, client: Client) {
         self.client = client;
     }

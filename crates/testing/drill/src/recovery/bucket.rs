@@ -1,5 +1,6 @@
-//! Only the bucket is left, the second one, or a copy. Measures what is missing then: it must be at most what was
-//! written after the last flush, and after the moments that `holdfast bootstrap` names.
+//! Drills in which only the bucket, the second bucket, or a copy of the bucket survives. They
+//! measure the lost writes, which must all be later than the last flush and the moments that
+//! `holdfast bootstrap` reports.
 
 use std::{
     path::Path,
@@ -25,11 +26,12 @@ use crate::{
 
 /// The copy of the bucket is behind by this time when the region is lost.
 const BEHIND: Duration = Duration::from_secs(3);
-/// What the archive promises with default settings.
+/// The RPO that the archive promises with default settings.
 const LOSS_MAX: Duration = Duration::from_secs(1);
-/// What a second bucket promises while nothing is merged.
+/// The RPO that a second bucket promises while nothing is merged.
 const SECOND_LOSS_MAX: Duration = Duration::from_secs(3);
-/// How the command says up to when a collection has all rows.
+/// The text in the output of `holdfast bootstrap` before the time up to which a collection has all
+/// rows.
 const COMPLETE: &str = ": complete up to ";
 
 /// Wipes etcd and the disks of all log-nodes.
@@ -44,10 +46,10 @@ pub(super) async fn region_lost(testbed: &mut Testbed) -> anyhow::Result<()> {
     lose_unflushed(testbed, None, LOSS_MAX).await
 }
 
-/// The same, and loses the bucket too. What the second one has becomes the store of the cluster, which
-/// gets an empty second bucket.
+/// Loses everything but the second bucket. Its contents become the store of the cluster, which gets
+/// an empty second bucket.
 pub(super) async fn only_the_second_left(testbed: &mut Testbed) -> anyhow::Result<()> {
-    // A new second bucket begins with what exists.
+    // A new second bucket first has to copy the existing objects.
     let began = Instant::now();
     loop {
         let status = testbed.cluster.ctl(&["status"]).await?;
@@ -65,8 +67,8 @@ pub(super) async fn only_the_second_left(testbed: &mut Testbed) -> anyhow::Resul
     lose_unflushed(testbed, Some((began, &objects)), SECOND_LOSS_MAX).await
 }
 
-/// Loses everything but the bucket or `copy` while many bytes are written, and fails if more than
-/// the writes of `max` are missing.
+/// Loses everything but the bucket or `copy` under a heavy write load. Fails if the missing writes
+/// span more time than `max`.
 async fn lose_unflushed(
     testbed: &mut Testbed,
     copy: Option<(Instant, &Path)>,

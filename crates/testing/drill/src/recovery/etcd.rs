@@ -32,7 +32,7 @@ pub(super) async fn old(testbed: &mut Testbed) -> anyhow::Result<()> {
     testbed.until_accepted_since(Instant::now()).await?;
     testbed.cluster.launch(owner)?;
     testbed.until_ready().await?;
-    // Creating it flushes.
+    // Creating the collection also flushes its rows.
     let books = Books::create(testbed).await?;
 
     replace_etcd(testbed, Some(&copies)).await?;

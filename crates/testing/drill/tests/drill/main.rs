@@ -37,7 +37,7 @@ fn drill() -> Result<(), Failed> {
     // Other tests run at the same time, and the drill goes on only once writes are answered in time.
     plan.profile.write_timeout *= 10;
     let outcome = runtime.block_on(testbed::run(drill, &plan));
-    // For the same reason, times are not checked here.
+    // Time limits are not checked here, because other tests run at the same time.
     if outcome.violations.counts.is_empty() && outcome.figures.len() == 1 {
         Ok(())
     } else {

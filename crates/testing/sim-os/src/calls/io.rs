@@ -17,7 +17,7 @@ use crate::{
     kernel, scheduler,
 };
 
-/// Whether writes to this descriptor go through the kernel.
+/// Whether writes to this descriptor go through the simulated kernel.
 fn is_intercepted(fd: Fd) -> bool {
     match fd {
         FIRST.. => true,
@@ -26,7 +26,7 @@ fn is_intercepted(fd: Fd) -> bool {
     }
 }
 
-/// A negative number means no timeout.
+/// Converts a timeout in milliseconds. A negative number means no timeout.
 fn timeout(millis: c_int) -> Option<Duration> {
     u64::try_from(millis).ok().map(Duration::from_millis)
 }

@@ -118,7 +118,8 @@ replace! {
                 None if host == "localhost" => Ipv4Addr::LOCALHOST,
                 None => return libc::EAI_NONAME,
             };
-            // The original allocates the answer, and asks no server about a number.
+            // The real `getaddrinfo` allocates the answer, and asks no DNS server about a numeric
+            // address.
             let number = CString::new(ip.to_string()).expect("digits and dots");
             getaddrinfo(number.as_ptr(), service, hints, out)
         })

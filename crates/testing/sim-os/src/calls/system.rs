@@ -56,7 +56,8 @@ replace! {
     }
 
     fn getpid() -> libc::pid_t {
-        // Above the numbers of all real processes, so that no signal can reach one.
+        // Simulated process ids are above all real ones, so that no signal can reach a real
+        // process.
         (1 << 23) + crate::Process::current().0 as libc::pid_t
     }
 

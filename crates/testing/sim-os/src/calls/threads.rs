@@ -116,7 +116,8 @@ replace! {
         }
     }
 
-    // The caller's handle is the number of the thread. The real one is free for reuse when it ends.
+    // The caller's handle is the simulated thread's number, because a real handle may be reused
+    // once its thread ends.
     fn pthread_create(handle: *mut pthread_t, attributes: *const pthread_attr_t, routine: Routine, argument: *mut c_void) -> c_int {
         kernel::with(|kernel| {
             let id = kernel.add_thread(kernel.process());

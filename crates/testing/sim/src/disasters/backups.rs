@@ -27,16 +27,16 @@ pub(super) const ADD_SCHEDULE: &[&str] = &[
 /// A backup whose command has succeeded.
 pub(super) struct Backup {
     name: String,
-    /// The site in whose own store it is; `None` for the folder.
+    /// The site whose own store holds the backup; `None` if it is in the backup folder.
     pub(super) site: Option<usize>,
     pub(super) view: View,
-    /// The collections, with the names that they have in it.
+    /// The collections, with the names that they have in the backup.
     pub(super) tables: Vec<(Table, String)>,
     pub(super) may_be_gone: Cell<bool>,
 }
 
 impl Backup {
-    /// As `restore --from` takes it.
+    /// Returns the backup's path, as `restore --from` takes it.
     pub(super) fn path(&self, cx: &Context) -> String {
         match self.site {
             Some(_) => self.name.clone(),
@@ -44,7 +44,7 @@ impl Backup {
         }
     }
 
-    /// Runs `holdfast backup ARGS` for it.
+    /// Runs `holdfast backup ARGS` for this backup.
     async fn command(&self, cx: &Context, args: &[&str]) -> Done {
         let place: &[&str] = if self.site.is_some() {
             &[]
@@ -73,7 +73,8 @@ pub(super) fn folder(cx: &Context) -> String {
 }
 
 impl Context {
-    /// One of the backups. The first is made here, some time before it is used.
+    /// Picks a random backup. If there is none yet, creates one and waits a while before returning
+    /// it.
     pub(super) async fn backup(&self) -> anyhow::Result<Rc<Backup>> {
         if self.disasters.backups.borrow().is_empty() && !self.disasters.is_settled.get() {
             self.run("create_backup").await?;
@@ -186,7 +187,8 @@ async fn delete_backup(cx: Context) -> Done {
     backup.command(&cx, &["delete"]).await
 }
 
-/// Its backups share objects with the others, and are deleted while those are made and read.
+/// Adds a backup schedule. Its backups share objects with other backups, and are deleted while
+/// those are made and read.
 async fn schedule_backups(cx: Context) -> Done {
     if cx.disasters.has_schedule.replace(true) {
         return remove_schedule(&cx).await;

@@ -29,13 +29,13 @@ pub(super) const OPERATIONS: &[Operation] = &[
     operation!(Fault, 6, lose_metadata),
 ];
 
-/// What the first store and the second bucket of a healthy primary may lack.
+/// How far the first store and the second bucket of a healthy primary may lag behind.
 const FIRST_LAG_MAX: Duration = Duration::from_secs(1);
 const SECOND_LAG_MAX: Duration = Duration::from_secs(3);
 /// Milvus's code for a load into a resource group with too few nodes.
 const GROUP_LACKS_NODES: i32 = 304;
 
-/// A server for a rehearsal. No fault reaches it.
+/// A server on which a bootstrap is rehearsed. No fault reaches it.
 pub(super) struct Trial {
     cx: Context,
     pub(super) node: Rc<Node>,
@@ -51,7 +51,7 @@ impl Trial {
     }
 
     pub(super) async fn bootstrap(&self, from: &str) -> Output {
-        // Otherwise it would go on with the schedule.
+        // Unless it is isolated, the new server would continue the source's backup schedule.
         let is_isolated = self.cx.disasters.has_schedule.get() || self.cx.chance(0.3);
         bootstrap(
             &self.cx,
@@ -94,7 +94,8 @@ impl Trial {
             cx.model
                 .check_rows(table, &cx.require(Invariant::Bootstrap, rows)?, view),
         );
-        // The model is not told, so it objects if this reaches the source.
+        // The model is not told of this delete, so it reports a violation if the delete reaches the
+        // source.
         let db_name = table.database.clone();
         let collection_name = name.to_owned();
         let deleted = client
@@ -120,7 +121,7 @@ impl Drop for Trial {
     }
 }
 
-/// Makes the data directory of a standalone server.
+/// Runs `holdfast bootstrap` to create the data directory of a standalone server.
 pub(super) async fn bootstrap(cx: &Context, node: &Node, from: &str, flags: &[&str]) -> Output {
     let config = node.config();
     let data_dir = node.data_dir();
@@ -150,7 +151,8 @@ async fn bootstrap_copy(cx: Context) -> Done {
     .await
 }
 
-/// Whatever has happened, every second bucket has caught up and is enough for a bootstrap.
+/// Checks that every second bucket has caught up and is enough for a bootstrap, whatever has
+/// happened.
 pub(super) async fn check_second_buckets(cx: &Context) -> Done {
     tokio::time::sleep(RECOVERY_TIME).await;
     for site in cx.sites() {
@@ -247,7 +249,8 @@ pub(super) async fn rehearse(cx: &Context, site: &Site, is_second: bool, is_dama
             from = from.max(due);
         }
         for moment in moments.iter().filter(|moment| moment.view.to < from) {
-            // Before a restore in place, the name means a collection that this line is not about.
+            // Before a restore in place, the name meant another collection than the one that this
+            // line of the report describes.
             let is_of_another =
                 (cx.disasters.past.replaced).overlap(table, moment.view.from, copied);
             if (!is_of_another || Some(moment.view.to) < surely_until)
@@ -271,7 +274,8 @@ pub(super) async fn rehearse(cx: &Context, site: &Site, is_second: bool, is_dama
     Ok(())
 }
 
-/// With `bootstrap`, or with `restore cluster` on an empty server.
+/// Creates a new server from a backup, with `bootstrap` or with `restore cluster` on an empty
+/// server.
 async fn bootstrap_backup(cx: Context) -> Done {
     let backup = cx.backup().await?;
     ensure!(backup.site.is_none(), "it is in a server's own store");

@@ -49,7 +49,7 @@ async fn make_files(cx: &Context) -> Done {
         client.write(&table).await?;
         client.flush(&table).await?;
     }
-    // Other sites and second buckets get them a little later.
+    // Other sites and second buckets get the files a little later.
     cx.sleep(500..2000).await;
     Ok(())
 }
@@ -61,7 +61,7 @@ async fn damage_object(cx: Context) -> Done {
     let first = Objects::first(&site);
     let second = Objects::second(&site);
     if first.live().is_empty() {
-        // If that fails, there are other objects to damage.
+        // If no new files can be made, there are other objects to damage.
         drop(Box::pin(make_files(&cx)).await);
     }
     let is_second = second.is_some() && cx.chance(0.3);
@@ -118,14 +118,15 @@ async fn damage_object(cx: Context) -> Done {
             format_args!("{name} is still damaged after {args:?}, which ended with {done:?}"),
         );
     }
-    // The operator has another copy. What a scrub has given up meanwhile stays gone.
+    // Put the object back, like an operator who has another copy. History that a scrub has given up
+    // meanwhile stays gone.
     if name.starts_with("history/") || name.starts_with("archive/") {
         cx.disasters.past.is_shortened.set(true);
     }
     Ok(store.set(&name, Some(original))?)
 }
 
-/// Finds no damage where there is none, whatever is written and deleted meanwhile.
+/// Checks that a scrub reports no false damage, whatever is written and deleted meanwhile.
 async fn scrub(cx: Context) -> Done {
     let began = now();
     let done = gaps::scrub(&cx, &cx.client()?.node).await;

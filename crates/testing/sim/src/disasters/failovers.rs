@@ -1,4 +1,4 @@
-//! A site is lost, or one thing that it depends on, and another one takes over.
+//! Failovers: a site, or something that it depends on, is lost, and another site takes over.
 
 use std::time::Duration;
 
@@ -25,9 +25,9 @@ pub(super) const OPERATIONS: &[Operation] = &[
     operation!(Fault, 25, roll_back_primary, applies: |layout| layout.sites.len() == 2 && always_waits(layout)),
 ];
 
-/// With a witness, one site takes writes this long after any single loss.
+/// With a witness, some site must accept writes within this time after any single loss.
 const OUTAGE_MAX: Duration = Duration::from_secs(15);
-/// What is worth having under way when a site is lost.
+/// The operations that are started so that they are in progress when a site is lost.
 const UNDER_WAY: &[&str] = &[
     "upsert",
     "delete",
@@ -57,10 +57,10 @@ fn always_waits(layout: &Layout) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outage {
     Servers,
-    /// Its links to the other sites and the witness.
+    /// The site loses its links to the other sites and the witness.
     Network,
     OtherSites,
-    /// What it sends to the other sites.
+    /// Only what the site sends to the other sites is lost.
     OneDirection,
     Witness,
     Etcd,
@@ -130,17 +130,17 @@ fn other_machines(cx: &Context, site: &Site) -> Vec<Machine> {
         .collect()
 }
 
-/// A collection of which each acknowledged row is demanded, whatever losses the model allows.
+/// A collection that must keep every acknowledged row, whatever losses the model allows.
 struct Probe {
     cx: Context,
     table: Table,
     acknowledged: Vec<i64>,
-    /// Where a reader of its changes is.
+    /// The cursor of a reader of the collection's change stream.
     cursor: Option<String>,
 }
 
 impl Probe {
-    /// Returns when all sites have it.
+    /// Creates the probe's collection, and waits until all sites have it.
     async fn new(cx: &Context) -> anyhow::Result<Self> {
         let table = cx.private_table(&cx.client()?).await?;
         for site in cx.sites() {
@@ -175,7 +175,8 @@ impl Probe {
         Ok(())
     }
 
-    /// Returns whether the cursor has moved on. Whatever other collections lose must not end it.
+    /// Reads the change stream at `site`, and returns whether the cursor has moved on. Losses in
+    /// other collections must not invalidate the cursor.
     async fn advance_cursor(&mut self, site: usize) -> bool {
         if self.cursor.is_none() {
             return false;
@@ -189,7 +190,7 @@ impl Probe {
         self.cursor.is_some()
     }
 
-    /// Returns the next cursor.
+    /// Reads from the change stream at `site`, and returns the next cursor.
     async fn read_changes(&self, site: usize) -> anyhow::Result<String> {
         let mut client = self.cx.client_at(site)?;
         client.patience = Duration::from_secs(2);
@@ -230,7 +231,8 @@ impl Probe {
     }
 }
 
-/// Files then take much longer than records.
+/// Delays the links from one site to the others for a while. Files then take much longer to
+/// replicate than records.
 async fn slow_sites(cx: Context) -> Done {
     let site = cx.pick(cx.sites())?;
     let delay = Duration::from_millis(cx.range(40..600));
@@ -244,7 +246,7 @@ async fn slow_sites(cx: Context) -> Done {
     Ok(())
 }
 
-/// Makes a site the primary of all groups that another one had.
+/// Makes `new` the primary of all replication groups that `old` had.
 async fn take_over(cx: &Context, old: &Site, new: &Site, is_lossless: bool) -> Done {
     for (group, _) in cx
         .terms()
@@ -397,7 +399,8 @@ async fn failover(cx: Context) -> Done {
     cx.require(Invariant::Liveness, Box::pin(salvage::recover(&cx)).await)
 }
 
-/// With a witness, exactly one site goes on by itself.
+/// Causes an outage at a site. With a witness, exactly one site must go on without an operator's
+/// help.
 async fn site_outage(cx: Context) -> Done {
     use Outage::{Bucket, Network, OneDirection, OtherSites, Servers, Witness};
     let _incident = cx.begin_incident().await?;

@@ -1,5 +1,6 @@
-//! A second bucket holds nothing back, so records can be trimmed before it has them. A scrub reports
-//! that as damage. This tells such a gap from records that the bucket has lost, or could still get.
+//! A second bucket does not delay trimming, so records can be trimmed before it has them. A scrub
+//! reports that as damage. This module tells such a gap from records that the bucket has lost, or
+//! could still get.
 
 use std::{
     collections::BTreeSet,
@@ -33,7 +34,7 @@ pub(super) fn record_deletions(cx: &Context) {
     }
 }
 
-/// Has a server scrub. Fails for any finding but a gap that could not be avoided.
+/// Runs a scrub on a server. Fails for any finding but a gap that could not be avoided.
 pub(super) async fn scrub(cx: &Context, node: &Node) -> Done {
     let done = Box::pin(cx.command(node, &["store", "scrub", "--json"])).await;
     let report = done.report();
@@ -55,7 +56,8 @@ pub(super) async fn scrub(cx: &Context, node: &Node) -> Done {
     done.success()
 }
 
-/// `None` if the finding is no gap in a second bucket.
+/// Whether a scrub's finding is a gap that could not be avoided. `None` if it is not a gap in a
+/// second bucket.
 fn is_unavoidable(cx: &Context, site: &Site, found: &Value) -> Option<bool> {
     let second = Objects::second(site).filter(|_| found["in_second_bucket"] == true)?;
     let object = found["object"].as_str()?;

@@ -89,7 +89,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     )),
 ];
 
-/// Collections answer for their moments themselves.
+/// A layout that keeps dead rows, so that reads of the past are answered by the collection itself.
 fn with_dead_rows() -> Layout {
     let mut layout = Layout::of(&[Bucket]);
     layout
@@ -104,7 +104,7 @@ fn with_window(window: &'static str) -> Layout {
     layout
 }
 
-/// The last checks bootstrap that bucket.
+/// The final checks bootstrap the standby's second bucket.
 async fn a_standbys_second_bucket_has_the_history_of_branches(cx: Context) -> Done {
     cx.sleep(1000..1100).await;
     cx.run("branch").await?;
@@ -138,7 +138,7 @@ async fn a_second_bucket_that_is_behind_is_scrubbed(cx: Context) -> Done {
     let site = cx.site(0);
     let client = cx.client()?;
     let second = &cx.pick(&site.second_bucket)?.mock;
-    // After the first base, so that none names the file.
+    // Wait until the first base is written, so that no base names the file that is flushed below.
     cx.sleep(1000..1100).await;
     let table = client.create_plain_table().await?;
     let request = request!(DescribeCollectionRequest for table {});
@@ -149,7 +149,8 @@ async fn a_second_bucket_that_is_behind_is_scrubbed(cx: Context) -> Done {
     let name = cx.pick(second.list(&format!("data/{}/", described.collection_id)))?;
     let original = second.get(&name);
     second.remove(&name);
-    // Longer than the scrub waits for a second look, and shorter than the timeout of its repair.
+    // The delay is longer than the scrub waits before it checks again, and shorter than the timeout
+    // of its repair.
     second.set_faults(Faults {
         write_delay: Duration::from_millis(700),
         ..Faults::default()
@@ -199,8 +200,8 @@ async fn a_past_that_is_trimmed_before_it_arrives_is_no_damage(cx: Context) -> D
     cx.wait_for_sites().await
 }
 
-/// Makes the branch `late`. The standby restarts before it hears of that, and so writes bases without it.
-/// Returns a moment after those.
+/// Creates the branch `late`. The standby restarts before it hears of the branch, and so writes
+/// bases without it. Returns a moment after those bases.
 async fn branch_late(cx: &Context) -> anyhow::Result<String> {
     let client = cx.client_at(0)?;
     let standby = cx.site(1);
@@ -322,7 +323,8 @@ async fn imported_files_that_a_trim_frees_are_no_damage(cx: Context) -> Done {
     });
     let imports = Box::pin(async {
         while !is_trimmed.get() {
-            // It holds the checkpoint back, so the archive keeps the records of merged imports.
+            // The unflushed write holds the checkpoint back, so the archive keeps the records of
+            // merged imports.
             client.write(&unflushed).await?;
             client.import(&table).await?;
             cx.sleep(500..700).await;
@@ -344,7 +346,7 @@ async fn an_expired_past_is_no_damage_after_a_restart(cx: Context) -> Done {
     client.write(&table).await?;
     client.flush(&table).await?;
     client.drop_table(&table).await?;
-    // Its files go, while the server's window keeps the base of the drop.
+    // The collection's files are deleted, while the server's window keeps the base of the drop.
     cx.sleep(60_000..61_000).await;
     site.nodes[0].machine.lose_power();
     site.start();
@@ -404,7 +406,8 @@ async fn a_moment_is_read_throughout_a_truncate(cx: Context) -> Done {
     done.and(seen)
 }
 
-/// Four are added at once. When the second is acknowledged, the last still waits for its turn.
+/// Four fields are added at once. When the second is acknowledged, the last still waits for its
+/// turn.
 async fn a_moment_lacks_a_queued_field(cx: Context) -> Done {
     let site = cx.site(0);
     let client = cx.client()?;

@@ -145,7 +145,7 @@ async fn revoke_key(cx: Context) -> Done {
     break_key_service(&cx, KeyService::Revoked).await
 }
 
-/// Some are longer than the grace period.
+/// Takes a key service down for a while, sometimes for longer than the grace period.
 async fn key_service_outage(cx: Context) -> Done {
     break_key_service(&cx, KeyService::Down).await
 }
@@ -204,7 +204,8 @@ async fn rewrap_key(cx: Context) -> Done {
         .await?)
 }
 
-/// Looks at the files more often than garbage collection can delete one.
+/// Searches the files for readable rows, often enough to see each file before garbage collection
+/// deletes it.
 pub(super) async fn watch_files(cx: Context) {
     while cx.require(Invariant::Secrecy, check_files(&cx)).is_ok() {
         tokio::time::sleep(Duration::from_secs(12)).await;
@@ -365,7 +366,7 @@ async fn a_site_takes_over_parked_records(cx: Context) -> Done {
     .await?;
     cx.retry(PATIENCE, async || cx.run("rotate_key").await)
         .await?;
-    // The search finds rows where they are.
+    // Check that the search does find a readable row if there is one.
     let plain = Objects::Folder(client.node.data_dir());
     plain.set("plain", Some(rows::Row::new(1, 2, &[]).text.into()))?;
     ensure!(check_files(&cx).is_err(), "a readable row was not found");

@@ -20,7 +20,7 @@ pub(super) const DATED_AHEAD_MAX: Duration = Duration::from_millis(2100);
 /// A time includes its whole millisecond.
 const ROUNDING: Duration = Duration::from_millis(2);
 
-/// A time that commands are given.
+/// A past time to pass to commands, such as restores.
 pub(super) struct Moment {
     pub(super) time: SystemTime,
     pub(super) view: View,
@@ -29,13 +29,13 @@ pub(super) struct Moment {
 }
 
 impl Moment {
-    /// In RFC 3339.
+    /// Formats the time in RFC 3339.
     pub(super) fn text(&self) -> String {
         humantime::format_rfc3339_millis(self.time).to_string()
     }
 }
 
-/// Times of some collections.
+/// Time ranges, each of which belongs to a collection.
 #[derive(Default)]
 pub(super) struct Periods(RefCell<Vec<(Table, Range<Duration>)>>);
 
@@ -64,21 +64,22 @@ impl Periods {
 #[derive(Default)]
 pub(super) struct Past {
     moments: RefCell<Vec<Rc<Moment>>>,
-    /// Once a clock was wrong, timestamps do not tell when something happened.
+    /// Whether any clock has been wrong. If so, timestamps do not tell when something happened.
     pub(super) had_wrong_clock: Cell<bool>,
     /// Whether history may have been given up, or lost with a store.
     pub(super) is_shortened: Cell<bool>,
-    /// The same for single collections.
+    /// The periods for which the history of single collections may have been given up.
     pub(super) purged: Periods,
     /// When collections were restored in place.
     pub(super) replaced: Periods,
     /// When rows were restored into collections that have or had added fields.
     pub(super) refilled: Periods,
-    /// When the name led to a collection that has lost it again, so that `name@time` means another.
+    /// The periods in which a name belonged to a collection that has lost it again, so that
+    /// `name@time` means another collection.
     pub(super) undone: Periods,
 }
 
-/// Notes a moment now and then.
+/// Periodically records a moment, for later reads and restores.
 pub(super) async fn record(cx: Context) {
     let past = &cx.disasters.past;
     loop {
@@ -119,7 +120,8 @@ impl Context {
         })
     }
 
-    /// A moment at which a collection existed. Those that were read before are chosen more often.
+    /// Picks a moment at which a collection existed. Moments that were read before are chosen more
+    /// often.
     pub(super) fn moment_of(&self, table: &Table) -> anyhow::Result<Rc<Moment>> {
         let mut moments = self.disasters.past.moments.borrow().clone();
         moments.retain(|moment| self.is_defined(table, moment) && moment.view.to < now());
@@ -202,7 +204,7 @@ impl Context {
 /// A collection that a command names. Clients may rename or drop it while the command runs.
 pub(super) struct Target {
     pub(super) table: Table,
-    /// With its database.
+    /// The collection's name, qualified with its database.
     pub(super) name: String,
     pub(super) began: Duration,
 }
@@ -216,7 +218,7 @@ impl Target {
         }
     }
 
-    /// Whether it has had the name all the time.
+    /// Whether the collection has kept its name since the target was chosen.
     pub(super) fn has_name(&self, cx: &Context) -> bool {
         let due = self.began.saturating_sub(Duration::from_secs(1));
         self.table.renamed.get() < Some(due)
@@ -224,7 +226,8 @@ impl Target {
             && !self.table.is_retired.get()
     }
 
-    /// Whether nothing excuses a refusal to read its present.
+    /// Whether the collection's current rows must be readable: no rename, fault or restore in place
+    /// excuses a refusal.
     pub(super) fn is_available(&self, cx: &Context) -> bool {
         self.has_name(cx)
             && cx.is_undisturbed_since(self.began)
@@ -235,7 +238,7 @@ impl Target {
                 .overlap(&self.table, self.began, now())
     }
 
-    /// The same for a moment.
+    /// Whether the collection must be restorable to `moment`, because nothing excuses a refusal.
     pub(super) fn is_restorable(&self, cx: &Context, moment: &Moment) -> bool {
         self.is_available(cx)
             && cx.is_defined(&self.table, moment)

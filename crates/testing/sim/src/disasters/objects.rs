@@ -23,7 +23,8 @@ use crate::{Context, Done, Invariant, Site, now};
 /// The size of the envelope before a stored message.
 const HEADER_BYTES: usize = 20;
 
-/// An object store. No server runs between two of its calls, so they see one instant.
+/// Direct access to an object store. No server runs between consecutive calls, so they all see the
+/// same instant.
 #[derive(Clone)]
 pub(super) enum Objects {
     Folder(PathBuf),
@@ -97,8 +98,9 @@ impl Objects {
         Ok(())
     }
 
-    /// The files of the collections, each with a manifest that names it. The newest manifest of a shard
-    /// may never have been committed, so only the files count that its predecessor has too.
+    /// The files of the collections, each with a manifest that names it. The newest manifest of a
+    /// shard may never have been committed, so a file counts only if the previous manifest has it
+    /// too.
     pub(super) fn live(&self) -> BTreeMap<String, String> {
         let names = self.list();
         let mut shards = BTreeMap::<_, Vec<_>>::new();
@@ -203,8 +205,9 @@ impl Objects {
         files
     }
 
-    /// The ids of the collections whose past the server's window keeps. Those of a test restore set their
-    /// own. A restore that was never published has no past, although a base may name its manifests.
+    /// The ids of the collections whose past the server's recovery window keeps. The collections of
+    /// a test restore set their own window. A restore that was never published has no past,
+    /// although a base may name its manifests.
     fn with_common_window(&self) -> BTreeSet<String> {
         let mut published = BTreeSet::new();
         let mut exempt = BTreeSet::new();
@@ -220,7 +223,7 @@ impl Objects {
         &published - &exempt
     }
 
-    /// Without indexes, which a scrub may give up.
+    /// Returns the files that a manifest names, except indexes, which a scrub may give up.
     fn files_of(&self, manifest: &str) -> BTreeSet<String> {
         let manifest = self.read::<Manifest>(manifest).unwrap_or_default();
         let files = manifest
@@ -302,7 +305,8 @@ pub(super) async fn watch_deletions(cx: Context) {
     }
 }
 
-/// No store says that a collection in use was dropped: garbage collection would delete all its files.
+/// Checks that no store marks a collection in use as dropped: garbage collection would delete all
+/// its files.
 pub(super) async fn check_proofs_of_drops(cx: &Context) -> Done {
     for table in cx.model.tables() {
         let request = request!(DescribeCollectionRequest for table {});

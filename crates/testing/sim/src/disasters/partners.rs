@@ -1,4 +1,4 @@
-//! Scripts in which a primary that waits for its partner loses it for good.
+//! Scenarios in which a primary loses its synchronous partner for good.
 
 use anyhow::ensure;
 
@@ -31,7 +31,7 @@ async fn partner_of(cx: &Context, home: usize) -> anyhow::Result<usize> {
     Box::pin(cx.retry(PATIENCE, find)).await
 }
 
-/// Its last confirmation is still fresh when it is removed.
+/// The partner's last confirmation is still fresh when the partner is removed.
 async fn a_primary_does_not_pair_with_a_removed_site(cx: Context) -> Done {
     let partner = cx.site(partner_of(&cx, 0).await?);
     remove(&cx, &partner).await?;
@@ -40,7 +40,7 @@ async fn a_primary_does_not_pair_with_a_removed_site(cx: Context) -> Done {
     join_empty(&cx, &partner).await
 }
 
-/// It replaces its entry, under another number.
+/// The emptied partner replaces its own entry, under another number.
 async fn a_partner_that_starts_empty_is_paired_again(cx: Context) -> Done {
     let partner = cx.site(partner_of(&cx, 0).await?);
     let client = cx.client_at(0)?;

@@ -1,4 +1,4 @@
-//! Reads the past through `name@time`, exports and the change stream, and gives it up.
+//! Reads the past through `name@time`, exports and the change stream, and discards history.
 
 use std::{
     collections::BTreeMap,
@@ -249,7 +249,7 @@ async fn purge(cx: Context) -> Done {
     Ok(())
 }
 
-/// Keeps no history of one collection, which must not affect the others.
+/// Sets one collection's recovery window to zero, which must not affect the other collections.
 async fn close_window(cx: Context) -> Done {
     let table = cx.pick(cx.model.tables().into_iter().skip(1))?;
     cx.disasters.past.purged.open(&table, Duration::ZERO);

@@ -164,7 +164,7 @@ pub(super) async fn remove(cx: &Context, site: &Site) -> Done {
 
 /// Starts a stopped site without any data.
 pub(super) async fn join_empty(cx: &Context, site: &Site) -> Done {
-    // Its last puts may still be on their way.
+    // The site's last puts may still be on their way.
     cx.wait_for_other_faults().await?;
     cx.sleep(1000..3000).await;
     let stores = [

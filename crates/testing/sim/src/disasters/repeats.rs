@@ -16,10 +16,11 @@ pub(super) const OPERATIONS: &[Operation] = &[
     operation!(Admin, 8, race_conditional_upserts),
 ];
 
-/// Well within the time for which a key is kept.
+/// A repeat within this time must be recognised. Idempotency keys are kept well beyond it.
 const REPEAT_MAX: Duration = Duration::from_secs(300);
 
-/// A write that counted twice would double rows with generated keys, or bring a deleted one back.
+/// Repeats a write with the same idempotency key. If it took effect twice, it would double rows
+/// with generated keys, or bring a deleted row back.
 async fn repeat_write(cx: Context) -> Done {
     ensure!(
         cx.disasters.incident.try_lock().is_ok(),
@@ -27,7 +28,8 @@ async fn repeat_write(cx: Context) -> Done {
     );
     let began = now();
     let table = cx.private_table_with(&cx.client()?, cx.chance(0.6)).await?;
-    // The model does not follow it, because a failover may lose the key with the write.
+    // The model does not track this collection, because a failover may lose the idempotency key
+    // together with the write.
     table.is_retired.set(true);
     let serial = cx.model.serial();
     let written: Vec<Row> = (0..6).map(|key| Row::new(key, serial, &[])).collect();

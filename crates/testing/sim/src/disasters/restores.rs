@@ -45,7 +45,7 @@ pub(super) async fn load_and_read(
 }
 
 impl Context {
-    /// Reads a collection that a command has made, which began at this time.
+    /// Reads a collection that a command has created. `began` is when the command started.
     pub(super) async fn read_restored(
         &self,
         database: &str,
@@ -76,7 +76,7 @@ impl Context {
             self.model.contents(parent, view),
         );
         if purged.overlap(parent, Duration::MAX, Duration::MAX) {
-            // It may have the parent's window.
+            // The copy may have inherited the parent's shortened window.
             purged.open(&table, Duration::ZERO);
         }
         let rows = self
@@ -130,8 +130,8 @@ impl Context {
         Ok(target)
     }
 
-    /// Runs a command that gives the name of a collection to one with these contents. Returns the name
-    /// that the former one gets.
+    /// Runs a command that replaces a collection in place by one with these contents. Returns the
+    /// name that the replaced collection gets.
     pub(super) async fn replace(
         &self,
         target: &Target,
@@ -142,7 +142,7 @@ impl Context {
         self.replace_at(&client, target, contents, args).await
     }
 
-    /// The same through the proxy of this client.
+    /// Like `replace`, through the proxy of `client`.
     pub(super) async fn replace_at(
         &self,
         client: &Client,
@@ -272,14 +272,15 @@ async fn restore_in_place(cx: Context) -> Done {
     cx.drop_copy(&table.database, &previous).await
 }
 
-/// Whatever is wrong with one collection, the others are restored.
+/// Restores a whole database. A problem with one collection must not keep the others from being
+/// restored.
 async fn restore_database(cx: Context) -> Done {
     let table = cx.table()?;
     ensure!(
         table.database == "default",
         "a new database would be in another group"
     );
-    // The command goes by the names of the moment.
+    // The command uses the names that collections had at the restored moment.
     let target = Target::new(&table);
     let moment = cx.this_moment();
     let database = cx.new_name("restored");
@@ -340,7 +341,7 @@ async fn restore_rows(cx: Context) -> Done {
 
     // A row that still exists keeps its values of later fields, and the model knows no such mixture.
     let _alone = timeout(Duration::from_secs(2), cx.clients.write()).await?;
-    // Nor does it know a row that comes back with null where its write had a value.
+    // The model can't represent a row that comes back with null where its write had a value.
     rows.retain(|row| !cx.model.lacks_restored_field(&table, row));
     ensure!(!rows.is_empty(), "all rows lack a field that is back");
     let keys: Vec<i64> = rows.iter().map(|row| row.key).collect();

@@ -13,7 +13,7 @@ use crate::{
     rows::{field_name, partition_of},
 };
 
-/// The witness lets no site take over sooner after the beginning of a fault.
+/// The minimum time from the start of a fault until the witness lets another site take over.
 const TAKE_OVER_MIN: Duration = Duration::from_secs(4);
 
 /// A failover that may lose acknowledged changes.
@@ -30,7 +30,8 @@ pub(super) struct Fork {
 }
 
 impl Fork {
-    /// Call it before another site can take over.
+    /// Tells the model that unreplicated changes may be lost. Must be called before another site
+    /// can take over.
     pub(super) fn begin(cx: &Context) -> Self {
         let since = cx.replicated_until();
         cx.note(format_args!("changes since {since:.3?} may be lost"));
@@ -43,7 +44,8 @@ impl Fork {
         }
     }
 
-    /// Call it when the former primary acknowledges nothing any more.
+    /// Ends the period whose changes may be lost. Must be called once the former primary
+    /// acknowledges nothing any more.
     pub(super) fn end(mut self, cx: &Context) -> Self {
         cx.model.end_loss(self.loss);
         self.serial = cx.model.serial();
@@ -67,8 +69,8 @@ impl Fork {
     }
 }
 
-/// Any fault may make the witness replace an asynchronous primary. The model allows for that during
-/// each, and takes it back if the terms are the same afterwards.
+/// Any fault may make the witness replace an asynchronous primary. This permits the loss of changes
+/// during each fault, and revokes that if no term has changed afterwards.
 pub(super) async fn watch_witness(cx: Context) {
     let is_asynchronous = cx.layout.settings.text("region.synchronous") == "off";
     loop {
@@ -127,7 +129,8 @@ pub(super) async fn recover(cx: &Context) -> Done {
     let attempts = Cell::new(0);
     let apply = async || {
         attempts.set(attempts.get() + 1);
-        // Without the flag, a collection whose log is gone would be reported, and so not be checked.
+        // Without `--allow-deleted`, a collection whose log is gone would be reported as a problem,
+        // and so not be checked.
         let done = cx
             .admin(
                 cx.primary(),
@@ -151,7 +154,7 @@ pub(super) async fn recover(cx: &Context) -> Done {
                 .filter(|_| line["problem"] != ""),
         );
     }
-    // It may have been renamed while the command ran.
+    // The collection may have been renamed while the command ran.
     let has_problem = |table: &Table| {
         let names = table.names.borrow();
         names.iter().any(|name| reported.contains(name.as_str()))
@@ -235,7 +238,7 @@ async fn check(
                 .all(|item| cx.model.is_settled(table, item, time))
         };
         let is_newer = values.iter().all(|value| *value > Some(fork.serial));
-        // The drop of its partition may be among the definitions.
+        // The drop of the row's partition may be among the lost schema changes.
         let may_remain = lacks_definitions && values.contains(&None);
         let found = rows
             .iter()
@@ -254,7 +257,7 @@ async fn check(
     cx.count("a salvage is checked");
 }
 
-/// Gives up what the report has named as missing.
+/// Accepts the loss of what the salvage report names as missing.
 async fn finish(cx: &Context, report: &Value) -> Done {
     for site in cx.sites() {
         let groups = cx

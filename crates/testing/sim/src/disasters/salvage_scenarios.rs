@@ -1,4 +1,4 @@
-//! Scripts for the faults of salvages that seeds have found.
+//! Regression scenarios for bugs in salvages.
 
 use std::time::Duration;
 
@@ -83,7 +83,7 @@ async fn a_salvage_fills_a_field_whose_drop_is_lost(cx: Context) -> Done {
     west.check_table(&table).await
 }
 
-/// The second site misses these changes, and takes over.
+/// Runs `changes` so that the second site misses them, and then lets that site take over.
 async fn lose(cx: &Context, changes: impl Future<Output = Done>) -> Done {
     cx.sleep(5000..5100).await;
     let loss = cx.model.permit_loss(now());
@@ -173,7 +173,7 @@ async fn a_salvage_names_a_field_that_another_has_dropped(cx: Context) -> Done {
     let alone = async {
         cx.on_table(&table).at_site(0).run("drop_field").await?;
         east.write_keys(&table, &[2]).await?;
-        // Not earlier, because clients use no field that may be lost.
+        // Permit the loss only now, because clients use no field that may be lost.
         let loss = cx.model.permit_loss(since);
         cx.admin(1, &["region", "failover", "--assume-dead"])
             .await?

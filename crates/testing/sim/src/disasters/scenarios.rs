@@ -1,4 +1,4 @@
-//! Scripts for the faults of recovery and regions that seeds have found.
+//! Regression scenarios for bugs in recovery and regions.
 
 use std::{cell::Cell, time::Duration};
 
@@ -139,7 +139,7 @@ async fn a_backup_has_the_name_that_a_proxy_has_missed(cx: Context) -> Done {
     let [current, cut_off] = [0, 1].map(|at| Client::new(&cx, &site.nodes[at]));
     let script = async {
         current.rename(&table).await?;
-        // It may refuse.
+        // The write may be refused.
         cx.note(format_args!("{:?}", cut_off.write(&table).await));
         Done::Ok(())
     };
@@ -196,11 +196,12 @@ async fn jobs_and_pins_are_found_at_their_home(cx: Context) -> Done {
     super::snapshots::create(&cx, table).await?;
     cx.run("restore_snapshot").await?;
     cx.run("pin_snapshot").await?;
-    // A pin that has stayed refuses this.
+    // Dropping the snapshot would be refused if a pin had been left behind.
     cx.run("drop_snapshot").await
 }
 
-/// The bootstrap replaces its metadata, and skips field ids that its primary has not skipped.
+/// The bootstrap replaces the standby's metadata, and skips field ids that the primary has not
+/// skipped.
 async fn a_standby_that_rejoins_keeps_its_past(cx: Context) -> Done {
     let table = cx.table()?;
     cx.sleep(5000..5100).await;
@@ -222,7 +223,7 @@ async fn a_standby_rejoins_with_a_flush_beyond_its_archive(cx: Context) -> Done 
     let client = cx.client_at(0)?;
     let flushed = client.create_plain_table().await?;
     cx.sleep(3000..3100).await;
-    // An idle channel archives this at once, and the rest half a second later.
+    // An idle channel archives this write at once, and the following ones half a second later.
     client.write(&flushed).await?;
     cx.sleep(50..60).await;
     client.write(&table).await?;
@@ -239,7 +240,8 @@ async fn a_standby_that_rejoins_without_records_skips_none(cx: Context) -> Done 
     a_standby_rejoins_with_a_flush_beyond_its_archive(cx).await
 }
 
-/// Seeding deletes the pointer of that flush, which is no proof that its collection was dropped.
+/// Seeding deletes the pointer of the lost flush, which must not count as proof that the collection
+/// was dropped.
 async fn a_first_flush_that_a_failover_loses_drops_no_collection(cx: Context) -> Done {
     let table = cx.table()?;
     let east = cx.site(0);
@@ -402,7 +404,7 @@ async fn snapshots_during_a_restore_stay_with_the_name(cx: Context) -> Done {
     Ok(())
 }
 
-/// Each is read at once, and again when the restored collection has the name.
+/// Each moment is read at once, and again when the restored collection has taken over the name.
 async fn moments_during_a_restore_keep_their_rows(cx: Context) -> Done {
     let site = cx.site(0);
     let table = cx.table()?;

@@ -30,7 +30,8 @@ pub(super) struct Snapshot {
     may_be_gone: Cell<bool>,
 }
 
-/// The first is made here, some time before it is used.
+/// Picks a random snapshot. If there is none yet, creates one and waits a while before returning
+/// it.
 async fn choose(cx: &Context) -> anyhow::Result<Rc<Snapshot>> {
     if cx.disasters.snapshots.borrow().is_empty() && !cx.disasters.is_settled.get() {
         cx.run("create_snapshot").await?;

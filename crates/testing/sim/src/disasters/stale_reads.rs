@@ -144,7 +144,7 @@ async fn a_session_read_misses_no_write_of_the_next_primary(cx: Context) -> Done
     cx.wait_for_sites().await
 }
 
-/// It has passed the session's timestamp, but can't tell which primary has issued that.
+/// The site has passed the session's timestamp, but can't tell which primary issued that timestamp.
 async fn a_third_site_answers_no_session_read_by_itself(cx: Context) -> Done {
     let table = cx.table()?;
     let west = cx.client_at(1)?;
@@ -244,7 +244,7 @@ async fn a_strong_read_at_a_standby_sees_a_restore_in_place(cx: Context) -> Done
         &["restore", "collection", &target.name, "--from", "first"],
     )
     .await?;
-    // It may be refused until the files have arrived, but never lacks the three rows.
+    // The read may be refused until the files have arrived, but never lacks the three rows.
     let read = cx
         .retry(PATIENCE, async || west.check_table(&table).await)
         .await;

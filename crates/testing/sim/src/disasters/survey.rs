@@ -46,7 +46,7 @@ struct Status {
 pub(super) struct Survey {
     /// The latest term of each group, and its primary.
     terms: RefCell<BTreeMap<String, (u64, usize)>>,
-    /// For each site, the time up to which it has said that it has everything.
+    /// For each site, the time up to which it has reported having all changes.
     caught_up: [Cell<Duration>; 3],
 }
 
@@ -139,7 +139,8 @@ impl Context {
         self.terms().len() > 1
     }
 
-    /// The time up to which all sites have said that they have everything. A failover loses no more.
+    /// The time up to which all sites have reported having all changes. A failover may lose only
+    /// later ones.
     pub(super) fn replicated_until(&self) -> Duration {
         let sites = self
             .disasters

@@ -1,5 +1,5 @@
-//! The verdict of `ctl check` is a promise. An operator follows its advice, and recovers from the copy that it
-//! names; no more may be lost than it has said.
+//! Tests the promise in the verdict of `ctl check`. An operator follows the verdict's advice, and
+//! recovers from the copy that it names. No more may be lost than the verdict said.
 
 use std::{fs, time::Duration};
 
@@ -82,7 +82,7 @@ impl Promise {
             .unwrap_or_default()
     }
 
-    /// Checks that a server which was recovered from that copy has the promised rows.
+    /// Checks that a server which was recovered from the verdict's copy has the promised rows.
     pub(super) async fn check(&self, cx: &Context, client: &Client) -> Done {
         ensure!(
             !cx.disasters.past.had_wrong_clock.get(),

@@ -10,15 +10,15 @@ use std::{
     time::Duration,
 };
 
-/// The end of what has not ended.
+/// The end time of something that has not ended.
 const NEVER: Duration = Duration::MAX;
 
 /// The name of a register.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Item {
-    /// The serial number of the write from which the row with this key is.
+    /// The row with this key. Its value is the serial number of the write that produced the row.
     Row(i64),
-    /// The field of that row which partial upserts change.
+    /// The field that partial upserts change, in the row with this key.
     Note(i64),
     /// An added field, by its number.
     Field(i64),
@@ -28,43 +28,43 @@ pub enum Item {
     Named(String),
 }
 
-/// `None` is a row or a definition that does not exist.
+/// The value of a register. `None` means that the row or definition does not exist.
 pub type Value = Option<i64>;
 
-/// The values that each register may have. Those that are not listed have none.
+/// The values that each register may have. Registers that are not listed have no value.
 pub type Contents = BTreeMap<Item, BTreeSet<Value>>;
 
 /// How a call ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It has taken effect.
+    /// The call has taken effect.
     Acknowledged,
-    /// It never takes effect.
+    /// The call never takes effect.
     Rejected,
-    /// It takes effect once at any time, or never.
+    /// The call takes effect once at any time, or never.
     Unknown,
 }
 
-/// A call that changes registers.
+/// Identifies a call that changes registers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WriteId(usize);
 
-/// A time whose writes may be lost.
+/// Identifies a period whose writes may be lost.
 #[derive(Clone, Copy, Debug)]
 pub struct LossId(usize);
 
 /// What a read has to see.
 #[derive(Clone, Debug)]
 pub struct View {
-    /// It sees all that had taken effect by this time.
+    /// The read sees all writes that had taken effect by this time.
     pub from: Duration,
-    /// It sees nothing that began after this time.
+    /// The read sees no write that began after this time.
     pub to: Duration,
-    /// It also sees these writes.
+    /// Further writes that the read must see.
     pub including: BTreeSet<WriteId>,
-    /// Whether later Strong reads must see what it saw.
+    /// Whether later Strong reads must see what this read saw.
     pub is_binding: bool,
-    /// Whether it may see a write without earlier ones that took effect after `from`.
+    /// Whether the read may see a write without earlier ones that took effect after `from`.
     pub may_have_gap: bool,
 }
 
@@ -94,7 +94,7 @@ struct Write {
     ended: Duration,
     outcome: Outcome,
     was_seen: bool,
-    /// A salvage may write it again, over later writes.
+    /// Whether a salvage may apply the write again, over later writes.
     may_repeat: bool,
 }
 
@@ -103,7 +103,7 @@ struct Write {
 struct Version {
     write: WriteId,
     values: BTreeSet<Value>,
-    /// When a read first returned it.
+    /// When a read first returned this version.
     seen: Duration,
     /// Concurrent writes that reads have shown to be later.
     followed_by: BTreeSet<WriteId>,

@@ -23,7 +23,8 @@ pub(super) const OPERATIONS: &[Operation] = &[
 
 const PASSWORD: &str = "first-password";
 
-/// The user, its role and its group of privileges all have one name.
+/// Grants a user the right to query, and revokes it. The user, its role and its privilege group all
+/// have the same name.
 async fn grant_and_revoke(cx: Context) -> Done {
     let name = format!("reader_{}", cx.model.serial());
     let by_group = cx.chance(0.4);

@@ -21,7 +21,7 @@ pub(super) const OPERATIONS: &[Operation] = &[
     operation!(Definition, 5, use_database, calls: &["CreateDatabase", "AlterDatabase", "DropDatabase"]),
 ];
 
-/// With more collections, operations would rarely meet.
+/// The maximum number of collections in use. With more, operations would rarely overlap on one.
 const TABLES_MAX: usize = 4;
 /// Milvus's code for a database that does not exist.
 const NO_DATABASE: i32 = 800;
@@ -43,7 +43,8 @@ async fn drop_collection(cx: Context) -> Done {
 async fn rename_collection(cx: Context) -> Done {
     let client = cx.client()?;
     let table = cx.table()?;
-    // That would leave two collections, and the model can't tell which of them a call has reached.
+    // A rename during a restore in place would leave two collections, and the model can't tell
+    // which of them a call has reached.
     ensure!(!cx.is_being_replaced(&table), "it is being restored");
     client.rename(&table).await
 }
@@ -129,7 +130,8 @@ async fn use_database(cx: Context) -> Done {
 }
 
 impl Client {
-    /// Creates and loads a collection of a random kind. The first has keys of the client.
+    /// Creates and loads a collection of a random kind. In the first collection, clients always
+    /// choose the primary keys.
     pub async fn create_table(&self, database: &str) -> anyhow::Result<Table> {
         let cx = &self.cx;
         let spec = Spec {
@@ -140,7 +142,8 @@ impl Client {
         self.create_table_with(database, spec).await
     }
 
-    /// Creates and loads a collection with one shard, and with keys and partitions of the client.
+    /// Creates and loads a collection with one shard, in which clients choose primary keys and
+    /// partitions.
     pub async fn create_plain_table(&self) -> anyhow::Result<Table> {
         let spec = Spec {
             shards: 1,

@@ -92,7 +92,7 @@ async fn pause(cx: Context) -> Done {
     Ok(())
 }
 
-/// Clients still reach it.
+/// Cuts a node off from all other servers and stores. Clients still reach it.
 async fn isolate_node(cx: Context) -> Done {
     let node = victim(&cx)?;
     cx.cut(&[node.machine], &some_machines(&cx, 1.0), a_while(&cx))
@@ -100,7 +100,8 @@ async fn isolate_node(cx: Context) -> Done {
     Ok(())
 }
 
-/// Proxies still reach the owner of a channel, which can't learn that it was replaced.
+/// Cuts the owner of a channel off from the log. Proxies still reach it, and it can't learn that it
+/// was replaced.
 async fn cut_off_from_log(cx: Context) -> Done {
     let site = cx.site(0);
     let owner = cx.pick(site.owners())?;
@@ -154,7 +155,8 @@ async fn cut_sites(cx: Context) -> Done {
     Ok(())
 }
 
-/// Answers are slow meanwhile, so that some are lost after their calls have taken effect.
+/// Resets connections while answers are slow, so that some answers are lost after their calls have
+/// taken effect.
 async fn reset_connections(cx: Context) -> Done {
     let machine = victim(&cx)?.machine;
     let others = some_machines(&cx, 0.7);
@@ -185,7 +187,8 @@ async fn full_disk(cx: Context) -> Done {
     break_disk(&cx, Disk::Full).await.map(drop)
 }
 
-/// Small writes fit and large ones don't, and the server can make room by deleting files.
+/// Nearly fills a disk: small writes fit and large ones don't, and the server can make room by
+/// deleting files.
 async fn nearly_full_disk(cx: Context) -> Done {
     let machine = victim(&cx)?.machine;
     let free = 4096 << cx.range(0..11);
@@ -263,7 +266,7 @@ async fn expire_sessions(cx: Context) -> Done {
     Ok(())
 }
 
-/// A node comes back to find that its watches can't resume.
+/// Compacts etcd's history, so that a node comes back to find that its watches can't resume.
 async fn compact_etcd(cx: Context) -> Done {
     let etcd = etcd(&cx)?;
     let node = victim(&cx)?;
@@ -368,7 +371,7 @@ fn etcd(cx: &Context) -> anyhow::Result<Etcd> {
     Ok(etcd)
 }
 
-/// A share of all servers and stores.
+/// Picks a random `share` of the machines of all servers and stores.
 fn some_machines(cx: &Context, share: f64) -> Vec<Machine> {
     let sites = cx.sites();
     let nodes = sites
@@ -389,7 +392,8 @@ fn some_machines(cx: &Context, share: f64) -> Vec<Machine> {
     machines
 }
 
-/// Mostly short, since a standalone server does nothing meanwhile; sometimes longer than a session.
+/// Waits for a random downtime. It is mostly short, since a standalone server does nothing
+/// meanwhile, but sometimes longer than a session.
 async fn downtime(cx: &Context) {
     cx.sleep(if cx.chance(0.7) { 0..1500 } else { 1500..9000 })
         .await;
@@ -399,7 +403,8 @@ async fn a_while(cx: &Context) {
     cx.sleep(500..8000).await;
 }
 
-/// The same with clients that keep proxies busy. Only then do those spread reads over several nodes.
+/// Waits a while, with clients that keep the proxies busy. Only busy proxies spread reads over
+/// several nodes.
 async fn a_busy_while(cx: &Context) {
     let until = now() + Duration::from_millis(cx.range(500..8000));
     while now() < until {

@@ -74,7 +74,7 @@ async fn import(cx: Context) -> Done {
     cx.client()?.import(&cx.table()?).await
 }
 
-/// Large enough to be stored as segments, without going through the log.
+/// Imports rows that are large enough to be stored as segments, without going through the log.
 async fn import_large_rows(cx: Context) -> Done {
     let table = cx.table()?;
     let keys = cx.draw_keys(&table, 40..50);

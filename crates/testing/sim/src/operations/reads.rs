@@ -38,9 +38,9 @@ pub(super) const OPERATIONS: &[Operation] = &[
 
 /// How old the rows of any read of a healthy site may be.
 const HEALTHY_LAG_MAX: Duration = Duration::from_millis(200);
-/// How old those of a Bounded read may be at worst.
+/// How old the rows of a Bounded read may be at worst.
 const BOUNDED_LAG_MAX: Duration = Duration::from_secs(5);
-/// More than a collection has rows, so that a search finds all of them.
+/// A search limit above any collection's number of rows, so that a search finds all of them.
 const TOP_K: &str = "1000";
 
 async fn query(cx: Context) -> Done {
@@ -74,7 +74,8 @@ async fn search(cx: Context) -> Done {
     Read::draw(&cx)?.search().await
 }
 
-/// The first read leaves a point in the log that the proxy might use again for too long.
+/// Reads, writes, and reads again. The first read leaves the proxy a read point, which it must not
+/// reuse for too long.
 async fn read_after_write(cx: Context) -> Done {
     let reader = cx.client()?;
     let table = cx.table()?;
@@ -111,11 +112,13 @@ async fn read_in_parallel(cx: Context) -> Done {
         .map(drop)
 }
 
-/// All pages must show the moment of the first, whatever is written or merged in between.
+/// Pages through a collection. All pages must show the moment of the first, whatever is written or
+/// merged in between.
 async fn iterate(cx: Context) -> Done {
     let client = cx.client()?;
     let table = cx.table()?;
-    // As pymilvus does, so that no page is from a collection that has got the name meanwhile.
+    // Look up the collection's id as pymilvus does, so that no page comes from a collection that
+    // has got the name meanwhile.
     let request = request!(DescribeCollectionRequest for table {});
     let described: DescribeCollectionResponse = client.call("DescribeCollection", request).await?;
     let id = pair("collection_id", described.collection_id.to_string());
@@ -197,7 +200,7 @@ impl Read {
         }
     }
 
-    /// What it has to see, if it ends at this moment.
+    /// What the read has to see, if it ends at this moment.
     fn view(&self) -> View {
         let cx = &self.client.cx;
         let lag = match self.level {
@@ -256,7 +259,7 @@ impl Read {
         Ok(())
     }
 
-    /// Searches from the origin.
+    /// Searches for the rows nearest to the zero vector.
     async fn search(self) -> Done {
         let table = &self.table;
         let origin = PlaceholderValue {
@@ -296,7 +299,7 @@ impl Read {
 }
 
 impl Client {
-    /// All rows under any name, unchecked.
+    /// Reads all rows of the collection `name`, without checking them against the model.
     pub async fn read_all(
         &self,
         database: &str,
@@ -318,7 +321,7 @@ impl Client {
         self.check_level(table, Strong).await
     }
 
-    /// The same at any level.
+    /// Like [`Self::check_table`], at any consistency level.
     pub async fn check_level(&self, table: &Table, level: ConsistencyLevel) -> Done {
         let read = Read::begin(self, table, level);
         let rows = self

@@ -90,7 +90,7 @@ pub(super) fn partition_name(keys: &[i64]) -> String {
 }
 
 impl Context {
-    /// Keys of one partition.
+    /// Draws random keys that all belong to one partition.
     pub(super) fn draw_keys(&self, table: &Table, count: Range<usize>) -> Vec<i64> {
         let count = self.range(count);
         if table.spec.auto_id {
@@ -186,7 +186,8 @@ impl Client {
         let request = request!(DeleteRequest for table { expr, consistency_level: ConsistencyLevel::Strong.into() });
         let result = self.call("Delete", request).await;
         if field != "id" {
-            // It writes nothing for the rows that it does not find, so it orders no later read.
+            // A delete by filter writes nothing for the rows that it does not find, so it
+            // constrains no later read.
             return Ok(self.end(write, result.map(drop))?);
         }
         self.cx.model.expect_atomic(write);

@@ -1,4 +1,4 @@
-//! Faults within one site that were found once.
+//! Regression scenarios for bugs within one site.
 
 use std::{fs, rc::Rc, time::Duration};
 
@@ -54,7 +54,7 @@ async fn a_truncate_on_a_full_disk_is_not_called_refused(cx: Context) -> Done {
     let table = cx.client()?.create_plain_table().await?;
     client.write_keys(&table, &[1, 2]).await?;
     client.node.machine.set_disk(Disk::Full);
-    // The log has room for its record, but the manifest can't be written.
+    // The log has room for the truncate's record, but the manifest can't be written.
     let outcome = client.truncate(&table).await;
     client.node.machine.set_disk(Disk::Healthy);
     cx.note(format_args!("{outcome:?}"));
@@ -131,7 +131,7 @@ async fn a_proxy_without_etcd_omits_no_new_partition(cx: Context) -> Done {
         let keys = rows::keys_of(current.create_partition(&table).await?);
         current.write_keys(&table, &[keys.start]).await?;
         current.check_table(&table).await?;
-        // It may refuse.
+        // The read may be refused.
         cx.note(format_args!("{:?}", cut_off.check_table(&table).await));
         Ok(())
     };
@@ -172,7 +172,7 @@ async fn a_partial_upsert_brings_no_truncated_row_back(cx: Context) -> Done {
         let (upserted, truncated) = cx
             .delay(&[other.machine], &[owner.machine], delay, both)
             .await;
-        // Without a row, it lacks fields.
+        // The partial upsert may fail: without an existing row, it lacks fields.
         cx.note(format_args!("{upserted:?}"));
         truncated?;
         near.check_table(&table).await?;
@@ -180,7 +180,8 @@ async fn a_partial_upsert_brings_no_truncated_row_back(cx: Context) -> Done {
     Ok(())
 }
 
-/// The owner of a channel, and a node that is neither that nor the active coordinator.
+/// Returns the owner of a channel, and a node that is neither that owner nor the active
+/// coordinator.
 fn owner_and_bystander(cx: &Context) -> anyhow::Result<(Rc<Node>, Rc<Node>)> {
     let site = cx.site(0);
     let etcd = cx.pick(&site.etcd)?;

@@ -1,4 +1,5 @@
-//! What takes a timeout or a period to show, and so would keep a test with real clocks waiting.
+//! Scenarios for behavior that shows only after a timeout or a long period, and so would be slow to
+//! test with real clocks.
 
 use std::{
     collections::VecDeque,
@@ -85,7 +86,8 @@ async fn a_request_that_is_never_finished_does_not_keep_its_connection(cx: Conte
     Ok(())
 }
 
-/// Its next record has a position at which the standby site has confirmed another.
+/// The primary's next record gets a position at which the standby site has confirmed another
+/// record.
 async fn a_primary_that_went_back_in_time_gets_no_confirmation(cx: Context) -> Done {
     let mut east = cx.client_at(0)?;
     let west = cx.client_at(1)?;

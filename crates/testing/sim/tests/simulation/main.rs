@@ -12,11 +12,12 @@ use holdfast_sim::{
 };
 use libtest_mimic::{Arguments, Failed, Trial};
 
-/// A server with logins, one with a folder, and one with a bucket.
+/// Seeds that draw a server with logins, one with a folder, and one with a bucket.
 const SEEDS: &[u64] = &[102, 110, 114];
-/// Three combined nodes.
+/// A seed that draws three combined nodes.
 const REPEATED_SEEDS: &[u64] = &[101];
-/// The other layouts. Each runs with the shortest of its first plans that have a fault.
+/// The layouts that the fixed seeds do not cover. Each runs with the shortest of its first plans
+/// that have a fault.
 const LAYOUTS: &[(&str, &[Shape])] = &[
     ("separate_roles", &[Shape::Separate]),
     ("two_sites", &[Shape::Folder, Shape::Bucket]),

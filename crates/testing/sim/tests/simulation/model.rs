@@ -1,4 +1,4 @@
-//! The model objects to wrong histories, and to no right one.
+//! Tests that the model rejects wrong histories, and accepts right ones.
 
 use std::{cell::Cell, time::Duration};
 

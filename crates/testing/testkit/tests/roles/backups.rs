@@ -79,7 +79,7 @@ struct World {
     model: Model,
     /// The backups, with the rows that they must have.
     backups: Vec<(BackupName, Rows)>,
-    /// What an undo brings back, the last one at the end.
+    /// The collections that an undo brings back, each with its model, the newest last.
     previous: Vec<(CollectionId, Model)>,
     number: i64,
 }
@@ -153,7 +153,7 @@ impl World {
         &self.coordinator.as_ref().unwrap().0
     }
 
-    /// Carries a task out.
+    /// Runs a backup task to its end, and returns its report.
     async fn run(&self, task: BackupTask) -> BackupReport {
         let coordinator = self.coordinator();
         let id = coordinator.start_backup_task(task).await.unwrap().id;
@@ -170,8 +170,8 @@ impl World {
         }
     }
 
-    /// Has the next coordinator find the last task as if the one before had crashed just before it
-    /// saved the outcome. Returns the first report and the second.
+    /// Makes a new coordinator repeat the last task, as if the previous coordinator had crashed
+    /// just before it saved the outcome. Returns the reports of both runs.
     async fn repeat_last_task(&mut self) -> [BackupReport; 2] {
         self.stop_coordinator().await;
         let catalog = Arc::clone(&self.rig.catalog);
@@ -220,7 +220,8 @@ impl World {
         self.model.add(ts, Change::Delete(keys.to_vec()));
     }
 
-    /// Creates a backup while rows are written. It must have those that existed at its timestamp.
+    /// Creates a backup while rows are written. The backup must have the rows that existed at its
+    /// timestamp.
     async fn back_up(&mut self, keys: &[i64], own: bool) {
         self.number += 1;
         let name = self.named(format!("b{}", self.number), own);

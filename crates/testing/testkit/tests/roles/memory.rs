@@ -137,7 +137,7 @@ async fn a_query_of_short_texts_needs_little_memory() {
     rig.flush().await.unwrap();
     rig.put(&all[10..], 1, false).await.unwrap();
     assert_eq!(rig.strong().await.1, map(&all));
-    // Less than a text of unknown size is planned with.
+    // Leave less memory than a read assumes for text of unknown size.
     let kind = MemoryKind::Query;
     let _taken = rig
         .budget

@@ -19,7 +19,7 @@ async fn two_thousand_segments_add_no_metadata_key() {
         let rows: Vec<(i64, i64)> = (next..next + PARTITIONS * 8).map(|key| (key, 1)).collect();
         next += PARTITIONS * 8;
         rig.put(&rows, PARTITIONS, false).await.unwrap();
-        // At the same time, because a flush mostly waits for the disk.
+        // Flush both shards concurrently, because a flush mostly waits for the disk.
         let [first, second] = [0, 1].map(|shard| {
             rig.fleet.flush(Shards {
                 collection: rig.collection,

@@ -512,8 +512,8 @@ async fn memory_is_released_and_a_write_that_is_too_large_leaves_no_trace() {
     assert_eq!(refused.code, Code::QuotaExceeded, "{refused}");
     assert_eq!(rig.strong().await.1, BTreeMap::new());
     assert_eq!(rig.budget.used(MemoryKind::Growing), 0);
-    // More than fits. Flushing frees memory, so a write that was refused is accepted a little
-    // later.
+    // Write more than fits into memory. Flushing frees memory, so a write that was refused is
+    // accepted a little later.
     for number in 1..=60 {
         until("a write is taken", async || {
             match rig.put(&rows_of(0..1_000, number), 1, false).await {

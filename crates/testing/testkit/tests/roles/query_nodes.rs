@@ -197,7 +197,8 @@ async fn a_shard_without_rows_is_served_when_the_whole_log_was_trimmed() {
 async fn reads_go_on_when_the_store_fails_before_a_node_opened_flushed_segments() {
     let mut settings = Settings::default();
     settings.stream.linger = Duration::from_secs(2);
-    // It stands until the store fails, so that nothing expires however long the flushes take.
+    // The clock stands still until the store fails, so that nothing expires however long the
+    // flushes take.
     let clock = ManualClock::new(SystemClock::new().unix_ms());
     settings.stream_clocks.push(Arc::new(clock.clone()));
     let (rig, mut nodes) = cluster(settings, 1, &["a1"]).await;

@@ -1,8 +1,8 @@
 //! Random histories in which random moments are restored, against an exact model. The clocks of
 //! the coordinator and the stream-nodes differ, and jump so that the window passes.
 //!
-//! `HOLDFAST_HISTORIES` sets the least number of histories of each test, and `HOLDFAST_MOMENTS` that
-//! of the moments which each compares.
+//! `HOLDFAST_HISTORIES` sets the minimum number of histories of each test, and `HOLDFAST_MOMENTS`
+//! the minimum number of moments that each test compares.
 
 #![expect(clippy::unwrap_used, reason = "tests")]
 
@@ -53,7 +53,7 @@ type Rows = BTreeMap<i64, i64>;
 /// The changes that lead to the rows of a collection, also those from before it was restored.
 type Life = Vec<(Timestamp, Change)>;
 
-/// What has the name `things` from some timestamp on.
+/// The collection that has the name `things` from some timestamp on.
 #[derive(Clone)]
 struct Named {
     meta: Arc<CollectionMeta>,
@@ -66,7 +66,7 @@ struct World {
     rng: StdRng,
     clock: Arc<OffsetClock>,
     coordinator: Option<(Arc<CoordinatorService>, Shutdown)>,
-    /// One for each collection that has had the name.
+    /// The changes of each collection that has had the name `things`.
     lives: Vec<Life>,
     definitions: BTreeMap<Timestamp, Option<Named>>,
     /// The timestamps at which something happened, and those just before.
@@ -138,7 +138,7 @@ impl World {
         *self.counts.entry(event).or_default() += 1;
     }
 
-    /// As a proxy has every node wait for the definitions that it knows.
+    /// Waits until the standbys have the current definitions, as a proxy would make them.
     async fn wait_for_standbys(&self) {
         let revision = self.rig.catalog.last_change_revision();
         for catalog in &self.rig.standby_catalogs {
@@ -186,7 +186,7 @@ impl World {
             queries: Arc::clone(&nodes.queries) as _,
             worker: Arc::new(worker),
             clock: Arc::clone(&self.clock) as _,
-            // So small that a replay writes segments on its way.
+            // The budget is so small that a replay has to write segments before it ends.
             budget: MemoryBudget::new(48 << 10),
             graph_builder: Default::default(),
             workers: Arc::new(|| 1),
@@ -308,7 +308,8 @@ impl World {
         self.redefined().await
     }
 
-    /// Another collection has got the name, and must have the rows that these changes leave.
+    /// Records that another collection has got the name. It must have the rows that the changes in
+    /// `life` leave.
     async fn replaced(&mut self, life: Life) {
         self.lives.push(life);
         self.redefined().await;
@@ -438,7 +439,8 @@ impl World {
         let mut life = self.life().clone();
         let is_drop = |change: &Change| matches!(change, Change::DropKeys { .. });
         let (dropped, _) = life.remove(life.iter().position(|(_, c)| is_drop(c)).unwrap());
-        // Only the last one of its name comes back, and a restore may have gone back to before that.
+        // Only the last dropped partition of a name comes back, and a restore may have gone back to
+        // before that partition existed.
         let mut later = self.definitions.range(dropped..).flat_map(|(_, it)| it);
         let is_last = later.all(|named| named.meta.partition("p1").is_none());
         if let Err((_, why)) = self.restore_dropped(Some("p1")).await {

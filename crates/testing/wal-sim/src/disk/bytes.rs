@@ -55,8 +55,9 @@ pub(super) struct ByteDisk {
     /// Whether a write was misdirected, or will be.
     misdirected: bool,
     /// Where the last group of records begins, until something proves that it was durable. Until
-    /// then damage to it looks like a torn write, so it is not damaged here. This applies only to
-    /// groups with entries. A group of promises may be damaged, and must still not lose one.
+    /// then damage to the group looks like a torn write, so the simulation does not damage it. This
+    /// applies only to groups with entries: a group of promises may be damaged, and must still lose
+    /// no promise.
     unmarked: Option<(PathBuf, u64)>,
 }
 
@@ -178,7 +179,7 @@ impl ByteDisk {
                 match outcome {
                     Ok(()) => record_durable(journal, group, invariants),
                     Err(AppendError::Full(_)) => full = true,
-                    // It follows from a refused group.
+                    // This group depended on a group that was refused.
                     Err(AppendError::OutOfOrder(_)) if full => {}
                     Err(_) => {
                         self.disk.set_faults(self.faults);

@@ -17,7 +17,7 @@ pub(crate) struct RecordDisk {
     pub(crate) generation: u64,
     pub(crate) image: NodeImage,
     content: BTreeMap<(ChannelId, LogSegment), Vec<Entry>>,
-    /// Whether something was lost that looks as if it had never existed.
+    /// Whether the disk lost a record without a trace, as if it had never been written.
     pub(crate) damaged: bool,
 }
 

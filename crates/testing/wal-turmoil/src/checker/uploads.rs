@@ -32,8 +32,8 @@ impl ObservedLog {
         })
     }
 
-    /// Whether every log segment that had ended when the faults did is in object storage with the
-    /// right entries.
+    /// Whether every log segment that was sealed before the faults ended is in object storage with
+    /// the right entries.
     pub(super) fn is_stored(&self) -> bool {
         let mut before = self.view.segments.range(..self.segment_at_end);
         self.unseen().is_none() && before.all(|(_, descriptor)| descriptor.is_settled())
@@ -46,7 +46,7 @@ impl Checker {
         self.observed().logs.entry(log).or_default().unseen()
     }
 
-    /// These entries were read from an uploaded log segment.
+    /// Checks the entries that were read from an uploaded log segment.
     pub(crate) fn uploaded(&self, log: ChannelId, upload: &Uploaded, entries: &[Entry]) {
         let observed = &mut *self.observed();
         let segment = upload.segment;
@@ -60,7 +60,7 @@ impl Checker {
         state.uploads_seen.insert(segment);
     }
 
-    /// An uploaded log segment can't be read. It may have been trimmed meanwhile.
+    /// Reports that an uploaded log segment can't be read. It may have been trimmed meanwhile.
     pub(crate) fn not_uploaded(&self, log: ChannelId, upload: &Uploaded, problem: &str) {
         let current = self.unseen_upload(log);
         if current.is_some_and(|current| current.manifest == upload.manifest) {

@@ -34,7 +34,7 @@ const WRITE_TIME: Duration = Duration::from_secs(4);
 const PROBE_EVERY: Duration = Duration::from_millis(2);
 const ROUND_TRIPS: usize = 20_000;
 
-/// The results.
+/// The measured performance of the disk and the loopback interface.
 #[derive(Clone, Debug)]
 pub struct Raw {
     /// Latency of overwriting and syncing one block.
@@ -43,7 +43,7 @@ pub struct Raw {
     pub round_trip: Latencies,
     /// Throughput of [`one_of_three_writers`].
     pub megabytes_per_second: f64,
-    /// The same, but writing to newly allocated blocks.
+    /// Throughput of one of three writers that write to newly allocated blocks.
     pub fresh_megabytes_per_second: f64,
 }
 

@@ -10,7 +10,7 @@ pub struct Syncs {
 }
 
 impl Syncs {
-    /// Reads them from a histogram of records per sync, summed over all labels.
+    /// Reads the counts from a histogram of records per sync, summed over all labels.
     #[must_use]
     pub fn read(text: &str, histogram: &str) -> Self {
         let sum = |suffix: &str| -> f64 {
@@ -36,7 +36,7 @@ impl Syncs {
         }
     }
 
-    /// The sum of both.
+    /// Adds two readings.
     #[must_use]
     pub fn and(self, others: Self) -> Self {
         Self {

@@ -165,7 +165,7 @@ impl Load {
         let mut due = now() + FLUSH_INTERVAL;
         while self.is_running.get() {
             if now() >= due {
-                // A fault may fail it.
+                // A fault may make the flush fail.
                 drop(self.clients[self.cx.range(0..2)].flush(&self.table).await);
                 due = now() + FLUSH_INTERVAL;
             }

@@ -20,7 +20,7 @@ use holdfast_types::backup::{
 
 use super::*;
 
-/// Each is about one collection of the family.
+/// One step of a random history. It applies to one collection of the family.
 #[derive(Clone, Debug)]
 enum Step {
     Put(Vec<i64>),
@@ -28,10 +28,10 @@ enum Step {
     Flush,
     Compact,
     BuildIndexes,
-    /// At present, or at one of its writes.
+    /// Creates a branch of the collection as it is now (`None`), or as of one of its writes.
     Branch(Option<Index>),
     RestoreInPlace(Index),
-    /// The rows from this key on.
+    /// Restores the rows from this key on.
     RestoreRows(i64, Index),
     Drop,
     Backup {
@@ -73,7 +73,7 @@ fn step() -> impl Strategy<Value = (Index, Step)> {
 }
 
 struct Family {
-    /// Its model is that of the collection that the rig is switched to.
+    /// The rig, with the model of the collection that the rig is switched to.
     world: World,
     others: BTreeMap<CollectionId, Model>,
     /// The name of the collection in each backup.
@@ -100,7 +100,8 @@ fn files_in(folder: &Path) -> Vec<PathBuf> {
     files.collect()
 }
 
-/// Deletes all that a coordinator would in the end, which knows nothing but the stores.
+/// Deletes all that would eventually be collected by a coordinator that knows nothing but the
+/// stores.
 async fn collect_garbage(meta: Arc<dyn MetaStore>, objects: &Path) {
     let store = Arc::new(Store::open_local(objects).unwrap());
     let pins = Pins::default();

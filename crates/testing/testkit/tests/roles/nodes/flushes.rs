@@ -32,7 +32,7 @@ async fn rows_that_are_searched_are_flushed_without_a_pause_of_their_inserts() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn folding_delete_logs_writes_only_the_deletes_of_the_segments_that_they_reach() {
     let mut rig = Rig::new(Settings::default()).await;
-    // The second lies within the range of the first, the third beyond it.
+    // The second segment's keys lie within the range of the first, the third's beyond it.
     for keys in [[0, 4, 8], [1, 3, 7], [20, 21, 22]] {
         rig.put(&keys.map(|key| (key, 1)), 1, false).await.unwrap();
         rig.flush().await.unwrap();
@@ -76,7 +76,7 @@ async fn a_merge_does_not_bring_back_rows_whose_deletes_were_folded_meanwhile() 
         parts: 1,
         retires_sources: false,
     });
-    // It has read the manifest when it first waits.
+    // The merge has read the manifest by the time it first waits.
     assert!(futures::poll!(&mut merge).is_pending());
     rig.delete(&[0]).await.unwrap();
     rig.flush().await.unwrap();

@@ -14,7 +14,7 @@ use tempfile::TempDir;
 /// A query-node with a cache of its own, which answers the reads of a rig.
 struct Node {
     service: Arc<QueryNodeService>,
-    /// Has the files of segments. Manifests are read past it.
+    /// The store from which the node reads segment files. Reads of manifests bypass it.
     bucket: Arc<FaultyStore>,
     clock: Arc<ManualClock>,
     cache: TempDir,
@@ -125,7 +125,7 @@ async fn a_collection_that_is_larger_than_the_cache_is_read_in_batches() {
     for round in 0..2 {
         assert_eq!(rig.strong().await.1, expected);
         assert!(bytes_in(node.cache.path()) <= bytes_max);
-        // Most of their segments are closed when these arrive.
+        // Most of the keys' segments are closed when these deletes arrive.
         let keys: Vec<i64> = (round..2_400).step_by(50).collect();
         rig.delete(&keys).await.unwrap();
         expected.retain(|key, _| !keys.contains(key));

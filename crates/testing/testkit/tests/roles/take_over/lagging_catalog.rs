@@ -80,7 +80,8 @@ async fn an_owner_refuses_to_remove_the_rows_of_a_partition_that_exists() {
     assert_eq!(rig.strong().await.1, rows::map(&[(1, 7), (2, 7)]));
 }
 
-/// A catalog with its store, whose watch gate opens when keys are listed.
+/// Returns a catalog and its metadata store. The gate that holds back the store's watch events
+/// opens when keys are listed.
 async fn lagging_catalog(rig: &Rig) -> (Arc<FaultyMetaStore>, Arc<Catalog>) {
     let lagging = FaultyMetaStore::new(Arc::clone(&rig.meta) as _);
     let gate = lagging.watch_gate();

@@ -24,7 +24,7 @@ async fn world() -> World {
 }
 
 impl World {
-    /// What answers reads of the collection that had the name at `at`.
+    /// Returns the id of the collection that answers reads of `things` as of `at`.
     async fn open(&self, at: Timestamp) -> Result<CollectionId, Failure> {
         let request = OpenMomentRequest {
             name: CollectionName {
@@ -75,7 +75,7 @@ async fn reads_of_any_moment_equal_the_model_and_leave_nothing() {
             (outcome, _) => panic!("at {at}: {outcome:?}"),
         }
         assert!(world.hidden().len() <= 8);
-        // So that the branch may yield to the next.
+        // Let time pass, so that this hidden branch may be dropped to make room for the next.
         world.jump(5_000).await;
     }
     assert!(answered > 8, "only {answered} moments were in the window");
