@@ -159,11 +159,11 @@ impl RestoreService {
             };
             let _nobody_pins = self.space.pinning.try_write().map_err(busy)?;
             let grace = READ_GRACE.min(self.options.gc_grace);
-            Ok::<_, Failure>(passes.collector.run_promptly(now, &dropped, grace).await?)
+            Ok::<_, Failure>(passes.collector.run_expedited(now, &dropped, grace).await?)
         };
         let files = Box::pin(collecting).await;
         let records = self
-            .sweep_archives(passes, &checkpoints, &kept, Pace::Prompt)
+            .sweep_archives(passes, &checkpoints, &kept, Pace::Expedited)
             .await?;
         passes.freed += records + files.as_ref().map_or(0, |files| files.freed);
         files.map(|files| Reclaimed {

@@ -38,7 +38,7 @@ use holdfast_types::{ChannelId, CollectionId, Lsn, ShardId, Timestamp};
 use prost::Message;
 use tokio::sync::OnceCell;
 
-pub use self::inventory::{Hole, Inventory};
+pub use self::inventory::{DamagedEntry, Inventory};
 pub use self::listing::{Entry, Kind, Listing, Subject};
 pub(crate) use self::{
     listing::FOLDER,

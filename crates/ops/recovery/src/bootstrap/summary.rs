@@ -18,7 +18,7 @@ pub struct Summary {
     /// Whether records that may be needed are missing or damaged in the archive.
     pub has_gap: bool,
     /// Whether objects of the history are missing or damaged.
-    pub has_hole: bool,
+    pub has_damaged_history: bool,
     /// See [`Outcome::shorter_window`].
     pub shorter_window: Option<Timestamp>,
     /// One sentence for each database whose root key is missing or wrong.
@@ -32,7 +32,7 @@ impl Summary {
             shorter_window: outcome.shorter_window,
             losses: losses(recovered, &outcome),
             has_gap: !outcome.gaps.is_empty(),
-            has_hole: !outcome.holes.is_empty(),
+            has_damaged_history: !outcome.damaged_entries.is_empty(),
             collections: outcome.collections,
             locked: Vec::new(),
         }
@@ -78,7 +78,7 @@ impl Summary {
              says up to when each is complete"
         );
         anyhow::ensure!(
-            !self.has_hole,
+            !self.has_damaged_history,
             "the history has a hole: all collections are served, but the moments that need those objects are refused"
         );
         // What has expired may have been deleted while the store was copied.
@@ -133,7 +133,7 @@ fn losses(recovered: &Recovered, outcome: &Outcome) -> Vec<String> {
         lines.push(format!("collection {name}: {said}"));
     }
     lines.extend(outcome.gaps.iter().cloned());
-    lines.extend(outcome.holes.iter().cloned());
+    lines.extend(outcome.damaged_entries.iter().cloned());
     if let Some(begin) = outcome.shorter_window {
         let begin = if begin == Timestamp::MAX {
             "with this bootstrap".to_owned()

@@ -105,7 +105,7 @@ async fn copies_are_not_made_among_the_backups_of_the_own_store() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_prompt_pass_spares_the_files_of_a_snapshot_that_is_arriving() {
+async fn an_expedited_collection_spares_the_files_of_a_snapshot_that_is_arriving() {
     let mut world = World::new(0);
     let old = world.start(0).await;
     let mut new = world.start(0).await;
@@ -132,7 +132,7 @@ async fn a_prompt_pass_spares_the_files_of_a_snapshot_that_is_arriving() {
     };
     let pass = async {
         has_files.notified().await;
-        world.collect_promptly(&mut new).await;
+        world.collect_expedited(&mut new).await;
     };
     let (written, ()) = tokio::join!(snapshots.write_after(fetch, &backup, manifests), pass);
     written.unwrap();

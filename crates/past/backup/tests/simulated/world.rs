@@ -127,7 +127,7 @@ impl World {
     }
 
     /// What a pass without a grace time does after [`OwnBackups::keep`].
-    pub(crate) async fn collect_promptly(&self, process: &mut Process) {
+    pub(crate) async fn collect_expedited(&self, process: &mut Process) {
         let now = Now {
             unix_ms: self.now_ms(process),
             monotonic: self.elapsed,
@@ -136,7 +136,7 @@ impl World {
         let _none_arrives = process.own.keep_arrived().await.unwrap();
         let pass = process
             .collector
-            .run_promptly(now, &dropped, Duration::ZERO);
+            .run_expedited(now, &dropped, Duration::ZERO);
         pass.await.unwrap();
     }
 }

@@ -25,7 +25,7 @@ impl Saver<'_> {
                     }
                     // A log is trimmed only as far as its records are flushed.
                     let manifest = self.region.manifests.current(shard).await?;
-                    if self.has_hole || manifest.is_some_and(|it| it.last_lsn().0 > log.fork) {
+                    if self.has_gap || manifest.is_some_and(|it| it.last_lsn().0 > log.fork) {
                         found.push(meta.id);
                     }
                 }

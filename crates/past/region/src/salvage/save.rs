@@ -42,7 +42,7 @@ pub(super) struct Saver<'r> {
     /// The collections of which all rows are saved.
     pub(super) whole: BTreeSet<CollectionId>,
     /// Whether records are missing for another reason than a trimmed log.
-    pub(super) has_hole: bool,
+    pub(super) has_gap: bool,
     /// The records of the next file, and their bytes.
     records: Vec<ArchivedRecord>,
     bytes: usize,
@@ -79,7 +79,7 @@ impl Region {
                     },
                     collections: BTreeMap::new(),
                     whole: BTreeSet::new(),
-                    has_hole: false,
+                    has_gap: false,
                     records: Vec::new(),
                     bytes: 0,
                 };
@@ -267,7 +267,7 @@ impl Saver<'_> {
                     let first = match self.region.wal.tail(channel, next).await {
                         Err(WalError::Trimmed { first }) => first.clamp(next.next(), last.next()),
                         _ => {
-                            self.has_hole = true;
+                            self.has_gap = true;
                             last.next()
                         }
                     };

@@ -156,16 +156,16 @@ impl Pass<'_> {
             return Ok(());
         }
         self.wait_for_changes(target).await?;
-        let mut holes = target.history.check().await?;
-        holes.retain(|hole| suspects.iter().any(|it| it.name == hole.name));
-        for hole in holes {
-            let repair = match Entry::parse(&hole.name) {
+        let mut damaged_entries = target.history.check().await?;
+        damaged_entries.retain(|damaged| suspects.iter().any(|it| it.name == damaged.name));
+        for damaged in damaged_entries {
+            let repair = match Entry::parse(&damaged.name) {
                 Some((_, entry)) if self.request.repairs => {
                     self.repair_entry(target, entry).await?
                 }
                 _ => None,
             };
-            self.note_other(target, hole.name, hole.problem, repair)
+            self.note_other(target, damaged.name, damaged.problem, repair)
                 .await;
         }
         Ok(())

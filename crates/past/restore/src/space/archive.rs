@@ -22,7 +22,7 @@ use crate::{
 pub(super) enum Pace {
     /// Unneeded records stay for one more pass, for whoever is copying the archive.
     Routine,
-    Prompt,
+    Expedited,
 }
 
 /// How far the archive of a channel was swept. A new coordinator begins again.
@@ -86,7 +86,7 @@ impl RestoreService {
         let may_filter = kept.listing.oldest_base().is_some();
         // With other sites, don't routinely purge drops: a lagging standby site would have to be
         // reseeded because of a scratch collection.
-        let purges_drops = pace == Pace::Prompt || snapshot.topology().is_none();
+        let purges_drops = pace == Pace::Expedited || snapshot.topology().is_none();
         let mut freed = 0;
         let mut outcome = Ok(());
         for channel in self.parts.channels.now() {
@@ -101,7 +101,7 @@ impl RestoreService {
                     Some((*id, kept.replayed_after(Some(*id), it.horizon?, channel)))
                 })
                 .collect();
-            let upto = if pace == Pace::Prompt {
+            let upto = if pace == Pace::Expedited {
                 swept.checkpoint
             } else {
                 before.min(swept.checkpoint)
@@ -114,7 +114,7 @@ impl RestoreService {
                 needed_after,
             };
             let sweeping = async {
-                if pace == Pace::Prompt {
+                if pace == Pace::Expedited {
                     freed += sweep.delete_oldest(swept).await?;
                 }
                 if may_filter {

@@ -107,10 +107,10 @@ impl RestoreService {
         let mut events = Vec::new();
         let mut report = BackupReport::default();
         let is_needed = |of: Option<Subject>| of.is_none_or(|of| of == Subject::Collection(id));
-        let holes = self.window.history.check_where(is_needed).await?;
+        let damaged_entries = self.window.history.check_where(is_needed).await?;
         report
             .damage
-            .extend(holes.into_iter().map(|hole| hole.problem));
+            .extend(damaged_entries.into_iter().map(|damaged| damaged.problem));
         let mut from = self.first_restorable(&past, &it, &mut report).await?;
         if to < from {
             return Err(not_dropped(database, collection));
@@ -119,7 +119,7 @@ impl RestoreService {
         if past.snapshot.collection(id).is_some() {
             report.notes.extend(
                 match self.about_namesake(&past, database, &it.meta.name).await {
-                    Err(hole) if hole.code == Code::Corrupt => Some(hole.message),
+                    Err(damaged) if damaged.code == Code::Corrupt => Some(damaged.message),
                     note => note?,
                 },
             );

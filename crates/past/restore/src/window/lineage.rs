@@ -15,7 +15,7 @@ pub(super) struct Incarnation {
     /// The definition changes that can be read from the history.
     pub(super) changes: Vec<Before>,
     /// The timestamp of the last change whose history object can't be read.
-    pub(super) last_hole: Option<Timestamp>,
+    pub(super) last_damage: Option<Timestamp>,
     /// When the collection was replaced or dropped, or else the current time.
     pub(super) until: Timestamp,
 }
@@ -50,13 +50,13 @@ impl RestoreService {
         let listed = past
             .listing
             .changes(Subject::Collection(id), Timestamp::ZERO);
-        let is_hole = |ts: &Timestamp| {
+        let is_damaged = |ts: &Timestamp| {
             *ts <= past.now && changes.binary_search_by_key(ts, |it| it.0).is_err()
         };
-        let last_hole = listed.filter(is_hole).last();
+        let last_damage = listed.filter(is_damaged).last();
         let (until, meta) = match past.snapshot.collection(id) {
             Some(meta) => (past.now, Some((**meta).clone())),
-            None => match last_hole.max(changes.last().map(|it| it.0)) {
+            None => match last_damage.max(changes.last().map(|it| it.0)) {
                 Some(dropped) => self.before(id, dropped).await?,
                 None => return Ok(None),
             },
@@ -64,7 +64,7 @@ impl RestoreService {
         Ok(meta.map(|meta| Incarnation {
             meta,
             changes,
-            last_hole,
+            last_damage,
             until,
         }))
     }

@@ -91,7 +91,7 @@ impl CatalogAt {
         self.known.database_by_id(meta.database).ok_or_else(|| {
             match self.unreadable.get(&Subject::Database(meta.database)) {
                 Some(unreadable) => unreadable.failure.clone(),
-                None => hole(format!("database {} is unknown", meta.database)),
+                None => damaged_history(format!("database {} is unknown", meta.database)),
             }
         })
     }
@@ -134,7 +134,7 @@ impl Past {
         };
         let name = recorded.or(today);
         let shown = (name.as_ref()).map_or_else(|| id.to_string(), |(_, name)| name.clone());
-        let failure = hole(format!(
+        let failure = damaged_history(format!(
             "the definition of {kind} {shown} is unknown: {why}"
         ));
         Unreadable { name, failure }
@@ -216,7 +216,7 @@ impl RestoreService {
     }
 }
 
-fn hole(problem: impl std::fmt::Display) -> Failure {
+fn damaged_history(problem: impl std::fmt::Display) -> Failure {
     let problem = format!(
         "the history has a hole, so {problem}; copy the object back, choose another time, or restore a backup"
     );

@@ -107,11 +107,11 @@ impl RestoreService {
                 (*ts <= it.until).then(|| (*ts, found.clone()))
             });
             // A later partition of this name may have been dropped in an unreadable change.
-            if let Some(hole) = it
-                .last_hole
-                .filter(|hole| dropped.as_ref().is_none_or(|(ts, _)| ts < hole))
+            if let Some(damaged) = it
+                .last_damage
+                .filter(|damaged| dropped.as_ref().is_none_or(|(ts, _)| ts < damaged))
             {
-                self.before(it.meta.id, hole).await?;
+                self.before(it.meta.id, damaged).await?;
             }
             match dropped {
                 Some((ts, dropped)) if ts <= at && (targets.is_empty() || ts < it.until) => {

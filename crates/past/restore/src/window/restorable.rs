@@ -43,7 +43,7 @@ impl RestoreService {
         if allowed > self.begin_of(past, &it.meta, &it.changes)? {
             report.notes.push("earlier moments can't be restored at this site: it has missed changes while it was a standby".to_owned());
         }
-        let allowed = allowed.max(it.last_hole.unwrap_or_default());
+        let allowed = allowed.max(it.last_damage.unwrap_or_default());
         if allowed > it.until {
             return Ok(allowed);
         }

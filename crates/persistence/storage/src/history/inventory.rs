@@ -90,7 +90,7 @@ impl Inventory {
 
 /// An object of the history that is missing or damaged.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Hole {
+pub struct DamagedEntry {
     /// The name of the object.
     pub name: String,
     /// The database or collection that the object is about; `None` for a base of all collections.
@@ -99,7 +99,7 @@ pub struct Hole {
     pub problem: String,
 }
 
-impl fmt::Display for Hole {
+impl fmt::Display for DamagedEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.problem)
     }
@@ -130,18 +130,18 @@ impl History {
     ///
     /// # Errors
     /// A store is unreachable.
-    pub async fn check(&self) -> Result<Vec<Hole>, LoadError> {
+    pub async fn check(&self) -> Result<Vec<DamagedEntry>, LoadError> {
         self.check_where(|_| true).await
     }
 
-    /// Like [`Self::check`], for the objects whose [`Hole::subject`] is wanted.
+    /// Like [`Self::check`], for the objects whose [`DamagedEntry::subject`] is wanted.
     ///
     /// # Errors
     /// A store is unreachable.
     pub async fn check_where(
         &self,
         is_wanted: impl Fn(Option<Subject>) -> bool + Send,
-    ) -> Result<Vec<Hole>, LoadError> {
+    ) -> Result<Vec<DamagedEntry>, LoadError> {
         let timeline = self.timeline().await?;
         let (listing, inventory) = self.list_expected().await?;
         let mut reads = Vec::new();
@@ -169,7 +169,7 @@ impl History {
             let (left, _) = self.list_expected().await?;
             bad.retain(|(entry, ..)| left.entries().any(|kept| kept == *entry));
         }
-        let holes = bad.into_iter().map(|(entry, subject, error)| {
+        let damaged_entries = bad.into_iter().map(|(entry, subject, error)| {
             let named = subject.and_then(|subject| inventory.of(subject).next_back());
             let name = |id: i64| named.map_or_else(|| id.to_string(), |last| last.name.clone());
             let of = match subject {
@@ -178,13 +178,13 @@ impl History {
                 None => "all collections".to_owned(),
             };
             let at = entry.ts.to_utc();
-            Hole {
+            DamagedEntry {
                 name: entry.name(timeline.number),
                 subject,
                 problem: format!("the history of {of} has a hole at {at}: {error}"),
             }
         });
-        Ok(holes.collect())
+        Ok(damaged_entries.collect())
     }
 
     /// Removes from the inventory what [`Self::prune`] has deleted.

@@ -174,8 +174,11 @@ impl Recovered {
     /// Compares the history with the changes that the definitions have gone through.
     async fn check_history(&self, outcome: &mut Outcome) -> Result<(), LoadError> {
         let history = self.history();
-        let holes = history.check().await?;
-        outcome.holes = holes.into_iter().map(|hole| hole.problem).collect();
+        let damaged_entries = history.check().await?;
+        outcome.damaged_entries = damaged_entries
+            .into_iter()
+            .map(|damaged| damaged.problem)
+            .collect();
         let (listing, inventory) = history.list_expected().await?;
         let lost = history.missing_base().await?.map(|base| base.ts);
         let first = inventory.begin().into_iter().chain(lost).min();

@@ -146,7 +146,7 @@ struct Outbox {
 
 impl Outbox {
     fn has_only_notes(&self) -> bool {
-        self.changes.iter().all(is_note_of_restore) && self.copies_owed == self.copies_made
+        self.changes.iter().all(is_note_of_restore) && self.copies_requested == self.copies_made
     }
 
     fn is_empty(&self) -> bool {

@@ -36,7 +36,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
             ..Layout::of(&[Folder])
         }
     }),
-    scenario!(a_branch_that_never_reaches_a_standby_leaves_no_hole, || {
+    scenario!(a_branch_that_never_reaches_a_standby_leaves_no_gap, || {
         Layout {
             second_bucket: true,
             ..Layout::of(&[Folder, Folder])
@@ -164,7 +164,7 @@ async fn a_second_bucket_that_is_behind_is_scrubbed(cx: Context) -> Done {
 }
 
 /// The last checks bootstrap the standby's second bucket.
-async fn a_branch_that_never_reaches_a_standby_leaves_no_hole(cx: Context) -> Done {
+async fn a_branch_that_never_reaches_a_standby_leaves_no_gap(cx: Context) -> Done {
     let name = cx.table()?.name();
     cx.sleep(1000..1100).await;
     let unseen = async {

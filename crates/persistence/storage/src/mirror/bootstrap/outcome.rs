@@ -80,7 +80,7 @@ pub struct Outcome {
     /// The [`LogRemains::gaps`] of all channels.
     pub gaps: Vec<String>,
     /// What is missing or damaged in the history.
-    pub holes: Vec<String>,
+    pub damaged_entries: Vec<String>,
     /// Where the history begins, if it is known to have begun earlier; [`Timestamp::MAX`] if none is left.
     pub shorter_window: Option<Timestamp>,
 }

@@ -91,7 +91,7 @@ impl World {
 }
 
 #[tokio::test]
-async fn a_log_covers_only_what_follows_the_manifest_without_a_hole() {
+async fn a_log_covers_only_what_follows_the_manifest_without_a_gap() {
     let world = World::new().await;
     for (log, expect) in [
         ((5, 12, true), "complete"),
