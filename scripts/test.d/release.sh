@@ -84,7 +84,7 @@ release_part() {
             ;;
         arm) step arm arm_kernels ;;
         helm) step chart chart ;;
-        package) step package scripts/package ;;
+        package) step package env -u HOLDFAST_BIN scripts/package ;;
         soak) step soak tests/e2e/run drills/soak.py ;;
     esac
 }

@@ -7,6 +7,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
+from pymilvus import MilvusException
 from shell import shell as shell
 from shell import write as write
 
@@ -137,3 +138,26 @@ def test_a_damaged_vector_does_not_turn_its_column_into_json(shell, write, odd):
     file = write(json.dumps([{"embedding": [odd, 1.5]}, {"embedding": [0.5, 1.5]}]), "json")
     assert "--type embedding=json" in shell.refused("import", file)
     assert shell("import", file, "--type", "embedding=json")["written"] == 2
+
+
+def test_strings_beside_lists_stay_strings_also_through_an_export(shell, write, name, tmp_path):
+    values = [["a"], "[2024]", "null"]
+    rows = [{"id": n, "source": it, "vector": VECTORS[n]} for n, it in enumerate(values)]
+    shell("import", write("\n".join(map(json.dumps, rows)), "jsonl"))
+    assert column(shell, name, "source") == values
+    shell("export", name, "--to", file := tmp_path / f"{name}_again.jsonl")
+    shell("import", file)
+    assert column(shell, f"{name}_again", "source") == values
+
+
+def test_rows_above_a_lowered_max_length_are_read_and_exported_but_not_written(shell, write, client, name, tmp_path):
+    row = {"id": 1, "text": "12345678", "vector": VECTORS[0]}
+    shell("import", file := write(json.dumps(row), "jsonl"))
+    client.alter_collection_field(name, "text", {"max_length": 4})
+    client.insert(name, row | {"id": 2, "text": "1234"})
+    with pytest.raises(MilvusException, match="max length: 4"):
+        client.insert(name, row)
+    assert "max length: 4" in shell.refused("import", file)
+    client.flush(name)
+    shell("export", name, "--to", tmp_path / "all.parquet")
+    assert pq.read_table(tmp_path / "all.parquet")["text"].to_pylist() == ["12345678", "1234"]

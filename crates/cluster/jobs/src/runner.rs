@@ -226,7 +226,7 @@ impl Runner {
             });
             let kept = kept.entry(job.work.kind()).or_default();
             if is_old || *kept == ENDED_MAX {
-                self.catalog.forget_job(job).await?
+                self.catalog.forget_job(job).await?;
             } else {
                 *kept += 1;
             }

@@ -272,10 +272,10 @@ impl Monitor {
         let last = self.findings.borrow().clone();
         match (&last.reachability, &findings.reachability) {
             (Reachability::Unknown | Reachability::Reachable, Reachability::Excluded(why)) => {
-                tracing::error!("{why}")
+                tracing::error!("{why}");
             }
             (Reachability::Excluded(_), Reachability::Reachable) => {
-                tracing::info!("this node and the others reach each other again")
+                tracing::info!("this node and the others reach each other again");
             }
             _ => {}
         }

@@ -166,7 +166,7 @@ pub fn restart_blockers(quorum: &watch::Receiver<Option<WriteQuorum>>) -> Vec<St
         return vec!["the log-nodes have not answered yet".to_owned()];
     };
     let failing = quorum.failing.iter();
-    let failing = failing.map(|node| format!("log-node {node} takes no writes: bring it back, or start a successor and wait for its copies"));
+    let failing = failing.map(|node| format!("log-node {node} takes no writes"));
     quorum.problem.iter().cloned().chain(failing).collect()
 }
 
@@ -198,6 +198,8 @@ mod tests {
             revision: 1,
         };
         Requirements {
+            is_log_node: false,
+            findings: watch::channel(Findings::default()).1,
             me,
             channels: 1,
             members: Members::from_watch(watch::channel(members.into()).1),
@@ -225,7 +227,7 @@ mod tests {
             problem: Some("no write".to_owned()),
             is_full,
             was_available: true,
-            failing: Vec::new(),
+            ..WriteQuorum::default()
         }
     }
 
@@ -277,7 +279,7 @@ mod tests {
 
     #[test]
     fn a_log_node_does_not_wait_for_others_that_it_never_reached() {
-        let problems = |quorum| log_node_problems(&watch::channel(quorum).1);
+        let problems = |quorum| log_node_problems("l", &watch::channel(quorum).1);
         assert_eq!(problems(None), [""; 0]);
         assert_eq!(problems(Some(lost(false))), ["no write"]);
         let never = WriteQuorum {

@@ -120,7 +120,7 @@ impl Writer<'_> {
                         next_checkpoint = done + total / CHECKPOINTS_MAX;
                         let value = format!("{identity}{done}");
                         if runtime.block_on(alter(self.at, &[(CHECKPOINT, &value)], &[]))? {
-                            leftovers.extend([CHECKPOINT])
+                            leftovers.extend([CHECKPOINT]);
                         } else {
                             next_checkpoint = total;
                         }

@@ -11,7 +11,6 @@ use anyhow::{Context, ensure};
 use holdfast_log_store::LogStore;
 use holdfast_members::MemberRole;
 use holdfast_stores::{Locations, SecondBucketConfig, Size, StoreConfig, StoreKind};
-use holdfast_tls::{Certificates, Connector};
 use holdfast_wal_protocol::messages::ClusterId;
 use serde::{Deserialize, Serialize};
 

@@ -218,12 +218,12 @@ impl Follower {
                 continue;
             }
             if clock.unix_ms().saturating_sub(note.renewed_ms) > NOTE_MS_MAX {
-                catalog.unprotect(&note).await?
+                catalog.unprotect(&note).await?;
             } else {
                 reads.push(pb::ProtectedRead {
                     collection: note.collection.0,
                     ts: note.ts.0,
-                })
+                });
             }
         }
         if !reads.is_empty() {

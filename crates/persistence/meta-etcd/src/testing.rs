@@ -432,9 +432,9 @@ fn copy_dir(from: &Path, to: &Path) {
         let entry = entry.unwrap();
         let copy = to.join(entry.file_name());
         if entry.file_type().unwrap().is_dir() {
-            copy_dir(&entry.path(), &copy)
+            copy_dir(&entry.path(), &copy);
         } else {
-            drop(fs::copy(entry.path(), copy).unwrap())
+            fs::copy(entry.path(), copy).unwrap();
         }
     }
 }

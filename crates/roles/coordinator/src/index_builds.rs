@@ -45,9 +45,9 @@ impl Queue {
         let mut queue = Self::default();
         for (place, MissingIndex { job, is_small, .. }) in ready.into_iter().enumerate() {
             if *is_small {
-                queue.small.push_back((place, job.clone()))
+                queue.small.push_back((place, job.clone()));
             } else {
-                queue.large.push_back((place, job.clone()))
+                queue.large.push_back((place, job.clone()));
             }
         }
         queue

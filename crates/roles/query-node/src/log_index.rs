@@ -75,9 +75,9 @@ impl LogIndex {
             let change = Change::of(record);
             for part in &change.parts {
                 if part.is_empty() {
-                    self.cut(part.shard, *lsn)
+                    self.cut(part.shard, *lsn);
                 } else {
-                    self.add_position(part.shard, *lsn)
+                    self.add_position(part.shard, *lsn);
                 }
             }
             if change.truncates {

@@ -132,9 +132,9 @@ async fn files_below(testbed: &mut Testbed, folder: &Path) -> anyhow::Result<Vec
             for entry in fs::read_dir(&folder).into_iter().flatten() {
                 let path = entry?.path();
                 if path.is_dir() {
-                    folders.push(path)
+                    folders.push(path);
                 } else {
-                    files.push(path)
+                    files.push(path);
                 }
             }
         }

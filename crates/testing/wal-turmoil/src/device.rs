@@ -312,9 +312,9 @@ fn write(journal: &mut Journal, group: &[Submission]) -> Vec<Result<(), AppendEr
         let records: Vec<&[NodeRecord]> =
             part.iter().filter_map(|s| s.records.as_deref()).collect();
         if records.is_empty() {
-            outcomes.push(journal.raise_generation().map(drop))
+            outcomes.push(journal.raise_generation().map(drop));
         } else {
-            outcomes.extend(journal.append_groups(&records))
+            outcomes.extend(journal.append_groups(&records));
         }
     }
     outcomes

@@ -17,6 +17,8 @@ COUNTER_BITS = 18
 
 def unix_ms(time: datetime) -> int:
     """Refuse a time without a zone, with which a restore could miss its moment by hours."""
+    if not isinstance(time, datetime):
+        raise TypeError(f"{time!r} is not a datetime: pass one such as datetime.now(UTC) - timedelta(minutes=10)")
     if time.utcoffset() is None:
         raise ValueError(f"{time} has no time zone: add one, or call astimezone() for that of this machine")
     return (time - EPOCH) // timedelta(milliseconds=1)

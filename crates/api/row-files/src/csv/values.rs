@@ -39,9 +39,9 @@ pub(super) fn write(
 ) -> Result<(), String> {
     let mut push_text = |is_required: bool| {
         if null.is(cell) && !is_required {
-            row.push_str("null")
+            row.push_str("null");
         } else {
-            row.push_str(&Value::from(cell.text).to_string())
+            row.push_str(&Value::from(cell.text).to_string());
         }
     };
     let text = cell.text.trim();

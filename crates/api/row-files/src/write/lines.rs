@@ -75,10 +75,10 @@ fn value(
 fn document(out: &mut Vec<u8>, text: &str) {
     let text = text.trim();
     if text.starts_with('"') || text == "null" {
-        put(out, text)
+        put(out, text);
     } else {
         // JSON has line breaks only between its tokens.
-        out.extend(text.bytes().filter(|byte| !matches!(byte, b'\n' | b'\r')))
+        out.extend(text.bytes().filter(|byte| !matches!(byte, b'\n' | b'\r')));
     }
 }
 

@@ -163,9 +163,9 @@ where
         let mut left_out = Vec::new();
         for field in &schema.fields {
             if field.is_function_output {
-                left_out.push(field.name.clone())
+                left_out.push(field.name.clone());
             } else {
-                fields.push(field_to_domain(field, FieldId(field.field_id))?)
+                fields.push(field_to_domain(field, FieldId(field.field_id))?);
             }
         }
         let mut structs = Vec::new();

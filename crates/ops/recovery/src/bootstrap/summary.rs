@@ -119,7 +119,7 @@ fn losses(recovered: &Recovered, outcome: &Outcome) -> Vec<String> {
                 problem,
                 has_earlier,
             } => {
-                let earlier = if has_earlier {
+                let earlier = if *has_earlier {
                     ", go back to its newest whole state with `holdfast bootstrap --assume-dead`"
                 } else {
                     ""

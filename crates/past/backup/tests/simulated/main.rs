@@ -276,7 +276,7 @@ async fn run(bucket_ahead_minutes: i64, steps: &[Step]) {
     model.collections.push((books, 0));
     for (number, (op, death)) in (1..).zip(steps) {
         if let Some((calls, after)) = death {
-            let fate = if after {
+            let fate = if *after {
                 Fate::DiesAfter
             } else {
                 Fate::DiesBefore

@@ -93,9 +93,9 @@ impl RestoreService {
                     .is_empty();
                 self.store_checkpoint(None).await;
                 if is_due {
-                    backoff.wait().await
+                    backoff.wait().await;
                 } else {
-                    backoff.reset()
+                    backoff.reset();
                 }
             }
         }

@@ -244,7 +244,7 @@ impl Pass<'_> {
         let mut is_done = true;
         for shard in shards {
             if snapshot.maintains_id(shard.collection) {
-                self.remove_index(*shard, index).await?
+                self.remove_index(*shard, index).await?;
             } else {
                 is_done = false;
             }

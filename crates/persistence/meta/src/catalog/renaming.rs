@@ -295,9 +295,9 @@ fn with_names_of(entries: &Entries, meta: &CollectionMeta) -> CollectionMeta {
     named.aliases.clear();
     for (name, entry) in entries.iter().filter(|(_, e)| e.collection == meta.id) {
         if entry.is_alias {
-            named.aliases.push(name.clone())
+            named.aliases.push(name.clone());
         } else {
-            named.name.clone_from(name)
+            named.name.clone_from(name);
         }
     }
     named

@@ -200,9 +200,9 @@ impl History {
             }
             let put = async move { self.write(*entry, &content).await };
             if matches!(entry.kind, Kind::Base(_)) {
-                bases.push(put)
+                bases.push(put);
             } else {
-                others.push(put)
+                others.push(put);
             }
         }
         // Write the changes last: after an interruption, only missing changes are copied again.

@@ -502,3 +502,14 @@ async fn the_note_of_a_branch_and_its_first_manifest_share_one_round_trip() {
     let mirrored = bucket.mirror().read().await.unwrap().unwrap();
     assert!(mirrored.keys.contains_key(&keys::restoring(collection)));
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_unwritten_note_of_a_restore_does_not_stop_reads() {
+    let bucket = Bucket::new();
+    let store = bucket.attached(Arc::new(MemoryStore::new())).await;
+    bucket.faults.fail_puts([Some(Fault::Unavailable); 100]);
+    let note = Txn::new().put(format!("{}1", holdfast_meta::keys::RESTORING), Bytes::new());
+    store.txn(note).await.map(drop).unwrap();
+    assert!(store.get("names/a").await.unwrap().is_none());
+    assert!(store.range("names/").await.unwrap().items.is_empty());
+}

@@ -134,7 +134,7 @@ pub(crate) async fn alter_schema(
         }
         Some(Op::AddRequest(add)) => {
             if add.func_schema.is_empty() {
-                add_field(proxy, &target, &field_to_add(add)?).await?
+                add_field(proxy, &target, &field_to_add(add)?).await?;
             } else {
                 let (function, output) = function_to_add(add)?;
                 function::add_with_output(proxy, target, &function, output).await?;

@@ -387,7 +387,7 @@ impl<'j> Importing<'j> {
                 if admit().await? {
                     left -= 1;
                 } else {
-                    tokio::time::sleep(LOOK_PERIOD).await
+                    tokio::time::sleep(LOOK_PERIOD).await;
                 }
             }
             Ok(())

@@ -114,9 +114,9 @@ impl Owner {
         let mut names = Vec::new();
         for top in entries(self.dir.path().join("objects/archive/0")) {
             if top.path().is_dir() {
-                names.extend(entries(top.path()).map(|file| file.file_name()))
+                names.extend(entries(top.path()).map(|file| file.file_name()));
             } else {
-                names.push(top.file_name())
+                names.push(top.file_name());
             }
         }
         let names = names.iter().map(|name| name.to_str().unwrap());

@@ -50,9 +50,9 @@ impl<'a> Division<'a> {
                     let is_walked = division.whole_indexes.iter().any(|i| i.field == id);
                     let is_dense = field.data_type.element_or_self().is_dense_vector();
                     if is_walked || (is_wanted(id) && !is_dense) {
-                        division.whole_files.push(file)
+                        division.whole_files.push(file);
                     } else {
-                        division.vectors.push((id, &file.object))
+                        division.vectors.push((id, &file.object));
                     }
                 }
             }

@@ -267,7 +267,7 @@ fn largest_file(folder: &Path) -> anyhow::Result<Option<PathBuf>> {
             let entry = entry?;
             let about = entry.metadata()?;
             if about.is_dir() {
-                folders.push(entry.path())
+                folders.push(entry.path());
             } else {
                 largest = largest.max(Some((about.len(), entry.path())));
             }

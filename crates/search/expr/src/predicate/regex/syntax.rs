@@ -208,7 +208,7 @@ impl Translator<'_> {
 
     fn literal(&mut self, c: char) {
         if c.is_alphanumeric() {
-            self.out.push(c)
+            self.out.push(c);
         } else {
             write!(self.out, "\\x{{{:x}}}", u32::from(c)).expect("a String takes all text");
         }

@@ -1,0 +1,64 @@
+"""A model hub with one embedding model, which only looks up a vector for each word."""
+
+import functools
+import json
+import threading
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+
+import numpy as np
+import pytest
+
+MODEL = "tests/words"
+WORDS = {"[UNK]": [0, 0, 1], "cat": [3, 0, 0], "kitten": [3, 1, 0], "car": [0, 4, 0]}
+
+
+def message(*fields) -> bytes:
+    """A protobuf message of field numbers with small integers or short bytes."""
+    encoded = b""
+    for number, value in fields:
+        is_number = isinstance(value, int)
+        size = value if is_number else len(value)
+        encoded += bytes([number << 3 | (0 if is_number else 2), size & 127 | 128, size >> 7])
+        encoded += b"" if is_number else value
+    return encoded
+
+
+def write_model(folder, words=WORDS):
+    table = message((1, len(words)), (1, 3), (2, 1), (8, b"table"), (9, np.float32([*words.values()]).tobytes()))
+    node = message((1, b"table"), (1, b"input_ids"), (2, b"states"), (4, b"Gather"))
+    graph = message((1, node), (5, table), (11, message((1, b"input_ids"))), (12, message((1, b"states"))))
+    (folder / "onnx").mkdir(parents=True, exist_ok=True)
+    (folder / "onnx/model.onnx").write_bytes(message((1, 8), (7, graph), (8, message((2, 13)))))
+    model = {
+        "type": "WordPiece",
+        "unk_token": "[UNK]",
+        "continuing_subword_prefix": "##",
+        "max_input_chars_per_word": 100,
+        "vocab": {word: n for n, word in enumerate(words)},
+    }
+    tokenizer = {"version": "1.0", "added_tokens": [], "pre_tokenizer": {"type": "BertPreTokenizer"}, "model": model}
+    (folder / "tokenizer.json").write_text(json.dumps(tokenizer))
+
+
+class Hub(SimpleHTTPRequestHandler):
+    def do_GET(self):
+        self.server.asked.append(self.path)
+        self.server.answers.wait(120)
+        super().do_GET()
+
+
+@pytest.fixture
+def hub(tmp_path):
+    with ThreadingHTTPServer(("127.0.0.1", 0), functools.partial(Hub, directory=tmp_path / "hub")) as hub:
+        hub.asked = []
+        hub.answers = threading.Event()
+        hub.answers.set()
+        hub.folder = tmp_path / "hub" / MODEL / "resolve/main"
+        hub.env = {
+            "HOLDFAST_MODELS__HUB_URL": f"http://127.0.0.1:{hub.server_port}",
+            "HOLDFAST_MODELS__LOCAL": f'["{MODEL}"]',
+        }
+        write_model(hub.folder)
+        threading.Thread(target=hub.serve_forever, daemon=True).start()
+        yield hub
+        hub.shutdown()
