@@ -24,3 +24,18 @@ jobs:
       - run: git config --global --add safe.directory "$PWD"
       - run: rustup toolchain install
       - run: .ci/run full
+
+  # Debian has no etcd 3.6, so this job takes the program from the image that the chart installs.
+  etcd:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Copy etcd out of its image
+        run: |
+          image=$(grep -o 'quay.io/coreos/etcd:v3\.6\.[0-9]*' deploy/helm/holdfast/templates/_etcd.tpl)
+          docker cp "$(docker create "$image"):/usr/local/bin" "$RUNNER_TEMP/etcd"
+      - run: rustup toolchain install
+      - run: HOLDFAST_ETCD=$RUNNER_TEMP/etcd/etcd cargo test --locked -p holdfast-meta-etcd

@@ -6,8 +6,46 @@ need_programs() {
     { command -v git && command -v curl && command -v openssl && command -v xz; } || debian git curl openssl xz-utils ca-certificates
 }
 
+# The first tier takes any etcd, which on Debian 12 is 3.4, the oldest that Holdfast supports. The
+# other tiers take one that is as close to the chart's as Debian has it.
+case $what in
+    full | extended | release | helm) recent_etcd=$target/etcd ;;
+    *) recent_etcd= ;;
+esac
+
+# Whether the etcd on the PATH can replace two lost members at once, as the chart's can.
+etcd_is_recent() {
+    local minor patch
+    IFS=. read -r _ minor patch < <(env etcd --version 2> /dev/null) || return 1
+    patch=${patch%%-*}
+    ((minor > 6 || (minor == 6 && patch >= 11) || (minor == 5 && patch >= 30)))
+}
+
+[ -z "$recent_etcd" ] || etcd_is_recent || PATH=$recent_etcd:$PATH
+
+# Unpacks the etcd of Debian 14 into $recent_etcd. The machine's packages and their lists stay as they are.
+unpack_recent_etcd() (
+    apt=$(mktemp -d)
+    trap 'rm -rf "$apt"' EXIT
+    cd "$apt" && chmod 755 . && mkdir -p lists/partial parts "$recent_etcd" || return 1
+    echo "deb [target=Packages signed-by=/usr/share/keyrings/debian-archive-keyring.gpg]" \
+        "${DEBIAN_MIRROR:-http://deb.debian.org/debian} forky main" > sources.list
+    options=(-qq -o "Dir::Etc::SourceList=$apt/sources.list" -o "Dir::Etc::SourceParts=$apt/parts"
+        -o "Dir::State::Lists=$apt/lists" -o "Dir::Cache=$apt")
+    apt-get "${options[@]}" update && apt-get "${options[@]}" download etcd-server/forky etcd-client/forky || return 1
+    for package in ./*.deb; do
+        dpkg-deb --extract "$package" root || return 1
+    done
+    # A later build may need a newer C library than this machine has.
+    root/usr/bin/etcd --version > /dev/null && mv root/usr/bin/* "$recent_etcd/"
+)
+
 # The metadata store of a cluster. The tests start their own etcd processes.
 need_etcd() {
+    if [ -n "$recent_etcd" ] && ! etcd_is_recent && ! unpack_recent_etcd; then
+        echo "found no recent etcd: the tests of the chart need 3.5.30, 3.6.11 or later on the PATH" >&2
+        [ "$what" != helm ] || return 1
+    fi
     { command -v etcd && command -v etcdctl; } > /dev/null || debian etcd-server etcd-client || return 1
     etcd --version | sed -n 1p
 }
