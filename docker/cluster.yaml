@@ -42,7 +42,8 @@ x-settings: &settings
   AWS_SECRET_ACCESS_KEY: holdfast-secret
 
 x-etcd: &etcd
-  image: quay.io/coreos/etcd:v3.5.21
+  # Volumes of an etcd before 3.5.32 must first run once with ETCD_IMAGE=quay.io/coreos/etcd:v3.5.33.
+  image: ${ETCD_IMAGE:-quay.io/coreos/etcd:v3.6.16}
   restart: unless-stopped
   healthcheck:
     test: ["CMD", "etcdctl", "endpoint", "health"]

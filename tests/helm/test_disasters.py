@@ -96,6 +96,24 @@ def test_a_cluster_survives_the_loss_of_a_zone_with_its_volumes(new_release):
     wait_until("all log-nodes take writes", lambda: release.servers()[0].get("/readyz?restart=true")[0] == 200, 120)
 
 
+def test_two_lost_members_of_five_join_etcd_again(new_release):
+    """Before 3.5.30 and 3.6.11, etcd adds no member while another is down, so each of the two waits for the other."""
+    release = new_release("lost-members")
+    release.apply(ZONES, "etcd.replicas=5")
+    fill(release)
+    lost = release.pods("etcd")[3:]
+    with release.kubelet.outage({pod.name for pod in lost}):
+        wait_until("they are down", lambda: not any(pod.is_ready for pod in lost))
+        release.apply(ZONES, "etcd.replicas=5,etcd.replaceLostMembers=true")
+        for pod in lost:
+            release.api.call("DELETE", f"{release.core}/persistentvolumeclaims/data-{pod.name}")
+            release.api.call("DELETE", pod.path)
+    wait_until("five members are ready", lambda: sum(pod.is_ready for pod in release.pods("etcd")) == 5, 120, 1)
+    check_rows(release, 101)
+    joined = [pod.name for pod in release.pods("etcd") if "joins as a new member" in pod.log.read_text()]
+    assert joined == [pod.name for pod in lost]
+
+
 def test_a_cluster_survives_the_loss_of_etcd_and_with_a_second_bucket_that_of_its_region(new_release, s3):
     release, tiers, values = new_release("lost-region"), (*ZONES, "second-bucket"), "etcd.replicas=1"
     release.apply(tiers, values)

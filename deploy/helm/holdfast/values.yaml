@@ -164,11 +164,13 @@ minReadySeconds: 30
 
 # The etcd of a cluster. The chart runs none if settings.etcd.endpoints names yours.
 etcd:
-  image: quay.io/coreos/etcd:v3.5.21
+  # Empty: quay.io/coreos/etcd:v3.6.16, or v3.5.33 for an etcd that is still at 3.5. Argo CD and
+  # `helm template` can't see which is installed and get v3.5.33, so name the image for them.
+  image: ""
   # It can't be changed after the installation.
   replicas: 3
   # A member with an empty volume leaves etcd and joins it as a new one. Must be false while etcd is
-  # first formed, and may stay true afterwards.
+  # first formed, and may stay true afterwards. Two at once need etcd 3.5.30, 3.6.11 or later.
   replaceLostMembers: false
   resources: {requests: {cpu: 250m, memory: 1Gi}, limits: {memory: 1Gi}}
   volume: {size: 10Gi}

@@ -2,10 +2,22 @@
 {{- $name := print (include "holdfast.name" .) "-etcd" }}
 {{- $scheme := include "holdfast.scheme" . }}
 {{- $domain := include "holdfast.etcdDomain" . }}
+{{- $image := include "holdfast.etcdImage" . }}
 {{- $members := list }}
 {{- range until (int .Values.etcd.replicas) }}
 {{- $members = append $members (printf "%s-%d=%s://%s-%d.%s:2380" $name . $scheme $name . $domain) }}
 {{- end }}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}
+  labels: {{- include "holdfast.labels" . | nindent 4 }}
+  annotations:
+    # The volumes outlive the release, and the next installation must know which version wrote them.
+    helm.sh/resource-policy: keep
+data:
+  image: {{ $image | quote }}
+---
 apiVersion: v1
 kind: Service
 metadata:
@@ -77,11 +89,12 @@ spec:
       {{- end }}
       containers:
         - name: etcd
-          image: {{ .Values.etcd.image | quote }}
+          image: {{ $image | quote }}
           command:
             - etcd
             - --name=$(POD_NAME)
             - --data-dir=/var/lib/etcd/data
+            # For etcd, 0.0.0.0 includes the addresses of IPv6.
             - --listen-client-urls={{ $scheme }}://0.0.0.0:2379
             - --advertise-client-urls={{ $scheme }}://$(POD_NAME).{{ $domain }}:2379
             - --listen-peer-urls={{ $scheme }}://0.0.0.0:2380
@@ -102,7 +115,11 @@ spec:
             - --peer-trusted-ca-file=/etc/etcd/ca.crt
             - --peer-client-cert-auth
             # The CA issues only this certificate, and the reverse lookup of a new pod may fail.
+            {{- if semverCompare ">=3.7.0" (include "holdfast.etcdVersion" $image | default "3.6.0") }}
+            - --peer-skip-client-san-verification
+            {{- else }}
             - --experimental-peer-skip-client-san-verification
+            {{- end }}
             {{- end }}
           env:
             - name: POD_NAME
