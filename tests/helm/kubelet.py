@@ -31,6 +31,8 @@ class Kubelet(threading.Thread):
         #: Names outside of Kubernetes, each for the name of a Service.
         self.aliases: dict[str, str] = {}
         self.issues_certificates = True
+        #: Namespaces whose pods are named and probed by addresses of IPv6.
+        self.ipv6_namespaces: set[str] = set()
         #: Machines that are down, or single pods. Those pods neither run nor go away.
         self.down: set[str] = set()
         forward(API_ADDRESS, lambda: [("127.0.0.1", api.port)])
@@ -144,9 +146,12 @@ def identity(manifest: dict) -> tuple[str, str]:
 
 def make_image(root: Path) -> Path:
     """The root folder of Holdfast's image, with this machine's etcd beside it."""
-    subprocess.run([PROJECT / "docker" / "root.sh", shutil.which("etcd"), root], check=True)
-    (root / "usr/bin/holdfast").rename(root / "usr/bin/etcd")
+    etcd = shutil.which("etcd")
+    # Debian's etcd needs libraries, but the builds of etcd's makers are static.
+    if subprocess.run(["ldd", etcd], capture_output=True, check=False).returncode == 0:
+        subprocess.run([PROJECT / "docker" / "root.sh", etcd, root], check=True)
     subprocess.run([PROJECT / "docker" / "root.sh", find_binary(), root], check=True)
+    shutil.copy(etcd, root / "usr/bin/etcd")
     (root / "proc").mkdir()
     (root / "etc/hosts").touch()
     return root

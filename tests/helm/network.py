@@ -13,6 +13,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 GATEWAY = "10.244.0.1"
+IPV6_PREFIX = "fd00:10:244::"
 #: Where pods reach the API server.
 API_ADDRESS = ("10.96.0.1", 443)
 #: The hosts file always has this size, so that it can be replaced by one write.
@@ -39,6 +40,7 @@ class Network:
             ip link set lo up
             ip link add pods address 02:00:00:00:00:01 type bridge
             ip address add {GATEWAY}/16 dev pods
+            ip address add {IPV6_PREFIX}1/64 dev pods nodad
             ip link set pods up
             ip route add local 10.96.0.0/16 dev lo
         """)
@@ -49,8 +51,11 @@ class Network:
         with self.hosts.open("r+b", buffering=0) as file:
             file.write(lines.encode().ljust(HOSTS_BYTES, b"\n"))
 
-    def add_pod(self) -> tuple[str, str]:
-        """Creates a network namespace. Returns its name, and an address that no pod had before."""
+    def add_pod(self, ipv6: bool) -> tuple[str, str]:
+        """Creates a network namespace. Returns its name, and an address that no pod had before.
+
+        With `ipv6` that address is one of IPv6, and the pod uses IPv4 only to reach Services and the buckets.
+        """
         number = next(self._numbers)
         name, address = f"pod{number}", f"10.244.{number // 256}.{number % 256}"
         shell(f"""
@@ -62,6 +67,9 @@ class Network:
             ip -n {name} link set eth0 up
             ip -n {name} route add default via {GATEWAY}
         """)
+        if ipv6:
+            address = f"{IPV6_PREFIX}{number:x}"
+            shell(f"ip -n {name} address add {address}/64 dev eth0 nodad")
         return name, address
 
 

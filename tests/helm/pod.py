@@ -35,7 +35,7 @@ class Pod(threading.Thread):
         self.path = f"/api/v1/namespaces/{self.namespace}/pods/{self.name}"
         self.folder = kubelet.folder / self.metadata["uid"]
         self.log = kubelet.folder / f"{self.namespace}.{self.name}.log"
-        self.network, self.address = kubelet.network.add_pod()
+        self.network, self.address = kubelet.network.add_pod(self.namespace in kubelet.ipv6_namespaces)
         self.deleted = threading.Event()
         self.process: subprocess.Popen | None = None
         self.is_ready = False

@@ -14,7 +14,7 @@ EVERYTHING = (
     "extraEnv[0].name=A,extraEnv[0].value=b,extraVolumes[0].name=extra,extraVolumes[0].secret.secretName=extra,"
     "extraVolumeMounts[0].name=extra,extraVolumeMounts[0].mountPath=/extra,serviceAccount.annotations.role=x,"
     "etcd.nodeSelector.disk=ssd,worker.tolerations[0].operator=Exists,monitoring.tokenSecret=prometheus,"
-    "encryption.secret=root-keys"
+    "encryption.secret=root-keys,ipv6=true"
 )
 CASES = {
     "default": ((), ""),

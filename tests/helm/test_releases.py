@@ -77,6 +77,17 @@ def test_three_nodes_serve_through_a_rolling_restart(new_release):
         release.wait_for_tier("second-bucket")
 
 
+def test_pods_with_ipv6_addresses_serve_through_a_rolling_restart(new_release):
+    release, values = new_release("ipv6"), "ipv6=true,tls.enabled=true"
+    release.kubelet.ipv6_namespaces.add(release.namespace)
+    release.apply(ZONES, values)
+    release.wait()
+    release.wait_for_tier("zones")
+    with closing(MilvusClient(**release.login())) as client:
+        create_books(client)
+        restart_in_turn(release, client, ZONES, values)
+
+
 def test_separate_roles_serve_through_a_rolling_restart(new_release):
     release = new_release("separate")
     values = "mode=separate,etcd.replicas=1,proxy.autoscaling.enabled=true,zones.fromPodLabel=false"

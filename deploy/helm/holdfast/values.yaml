@@ -106,6 +106,10 @@ serviceAccount:
 
 clusterDomain: cluster.local
 
+# Listens on IPv6 as well as IPv4, and gives the Services both families where Kubernetes has them.
+# Needed if the first address of a pod is one of IPv6. It fails on a kernel without IPv6.
+ipv6: false
+
 # For all pods of Holdfast.
 podAnnotations: {}
 podLabels: {}

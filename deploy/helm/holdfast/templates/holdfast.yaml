@@ -2,6 +2,7 @@
 {{- $name := include "holdfast.name" . }}
 {{- $isCluster := ne .Values.mode "standalone" }}
 {{- $scheme := include "holdfast.scheme" . | upper }}
+{{- $anyAddress := ternary "0.0.0.0" "[::]" (not .Values.ipv6) }}
 {{- if and .Values.zones.fromPodLabel (not .Values.zones.spread) }}
 {{- fail "zones.fromPodLabel needs zones.spread, or all copies could be in one zone" }}
 {{- end }}
@@ -75,8 +76,8 @@ spec:
           command: [/usr/bin/holdfast, {{ ternary "server" "standalone" $isCluster }}, --config, /etc/holdfast/config/holdfast.toml]
           env:
             - {name: HOLDFAST_DATA_DIR, value: /var/lib/holdfast/data}
-            - {name: HOLDFAST_GRPC_ADDRESS, value: "0.0.0.0:19530"}
-            - {name: HOLDFAST_HTTP_ADDRESS, value: "0.0.0.0:9091"}
+            - {name: HOLDFAST_GRPC_ADDRESS, value: "{{ $anyAddress }}:19530"}
+            - {name: HOLDFAST_HTTP_ADDRESS, value: "{{ $anyAddress }}:9091"}
             {{- if not (dig "store" "cache_bytes_max" "" $.Values.settings) }}
             # The rest of the volume is for the log and for temporary files.
             - name: HOLDFAST_STORE__CACHE_BYTES_MAX
@@ -100,11 +101,11 @@ spec:
             {{- end }}
             {{- end }}
             {{- if $hasRpc }}
-            - {name: HOLDFAST_RPC_ADDRESS, value: "0.0.0.0:19531"}
+            - {name: HOLDFAST_RPC_ADDRESS, value: "{{ $anyAddress }}:19531"}
             - {name: HOLDFAST_RPC_ADVERTISED, value: "{{ $host }}:19531"}
             {{- end }}
             {{- if $hasLog }}
-            - {name: HOLDFAST_LOG_NODE_ADDRESS, value: "0.0.0.0:19540"}
+            - {name: HOLDFAST_LOG_NODE_ADDRESS, value: "{{ $anyAddress }}:19540"}
             - {name: HOLDFAST_LOG_NODE_ADVERTISED, value: "{{ $host }}:19540"}
             {{- end }}
             {{- with $.Values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}

@@ -7,6 +7,9 @@ metadata:
   annotations: {{ toJson .Values.service.annotations }}
 spec:
   type: {{ .Values.service.type }}
+  {{- if .Values.ipv6 }}
+  ipFamilyPolicy: PreferDualStack
+  {{- end }}
   selector:
     {{- include "holdfast.selector" . | nindent 4 }}
     holdfast/proxy: "true"
@@ -20,6 +23,9 @@ metadata:
   name: {{ $name }}-console
   labels: {{- include "holdfast.labels" . | nindent 4 }}
 spec:
+  {{- if .Values.ipv6 }}
+  ipFamilyPolicy: PreferDualStack
+  {{- end }}
   selector:
     {{- include "holdfast.selector" . | nindent 4 }}
     holdfast/proxy: "true"
