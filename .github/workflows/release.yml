@@ -12,8 +12,8 @@ jobs:
   package:
     strategy:
       matrix:
-        # The packages need at least the C library that they were built with. This one is older than Debian 12's.
-        runner: [ubuntu-22.04, ubuntu-22.04-arm]
+        # scripts/package links for glibc 2.28, whichever version the runner has.
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 120
     steps:
