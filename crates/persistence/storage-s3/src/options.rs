@@ -90,6 +90,13 @@ impl Options {
             ));
         }
         self.validate_provider()?;
+        if self.is_directory_bucket() {
+            return Err(format!(
+                "bucket: {:?} is a directory bucket (S3 Express One Zone), which Holdfast does not support: it keeps \
+                 its objects in a single zone. Use a general purpose bucket",
+                self.bucket
+            ));
+        }
         let parts = || self.prefix.split('/');
         let plain = |part: &str| {
             !part.is_empty() && part != "." && part != ".." && part.chars().all(letters)
@@ -196,6 +203,11 @@ impl Options {
             }
             Provider::S3 | Provider::Gcs | Provider::Azure => Ok(()),
         }
+    }
+
+    /// AWS reserves the suffix for directory buckets. Other servers may allow it in any name.
+    fn is_directory_bucket(&self) -> bool {
+        self.bucket.ends_with("--x-s3") && self.service_url().contains(".amazonaws.com")
     }
 
     /// The bucket and prefix in the usual notation.
