@@ -2,17 +2,22 @@
 
 It fails if a row is lost or wrong, or if memory, open files, threads, tasks or etcd keep growing. The collection keeps
 its size, and whatever is kept for a time is kept for minutes, so a sound server levels off in the first third.
+Only finished jobs stay for a day, up to 1,000 of a kind. They make etcd's file grow throughout the run, so the soak
+judges the two other things in that file: the remaining keys, and the revisions that are not yet compacted.
 """
 
 from __future__ import annotations
 
 import argparse
+import base64
 import itertools
+import json
 import os
 import random
 import re
 import shutil
 import statistics
+import subprocess
 import sys
 import tempfile
 import time
@@ -40,9 +45,16 @@ SETTINGS = {
     "HOLDFAST_QUORUM_WAL__SEGMENT_AGE": "2m",
     "HOLDFAST_ETCD__COMPACTION_RETENTION": "2m",
 }
-#: From the second third to the last, a median may grow by this factor and this amount. A steady leak from zero gives 1.67.
-GROWTH_MAX = 1.15
-NOISE = {"memory, MB": 16, "open files": 10, "threads": 5, "tasks": 20, "etcd, kB": 256}
+ETCD_KEYS, ETCD_REVISIONS = "etcd's other keys, kB", "etcd's revisions"
+#: In a third of the run, a figure may rise by this share of its median plus this amount. Others are only printed.
+RISE_MAX = {
+    "memory, MB": (0.15, 16),
+    "open files": (0.15, 10),
+    "threads": (0.15, 5),
+    "tasks": (0.15, 20),
+    ETCD_KEYS: (0.05, 1),
+    ETCD_REVISIONS: (0.15, 50),
+}
 #: A shorter run is still warming up.
 MINUTES_TO_LEVEL_OFF = 30
 
@@ -58,20 +70,59 @@ def prepare(site: ClusterSite, certs: Path) -> None:
     site.use_tls(certs / "ca.pem")
 
 
+def etcd_keys(site: ClusterSite) -> dict[str, int]:
+    """The bytes that each key takes with its value."""
+    etcd, prefix = site.cluster.etcd, "/holdfast/default/"
+    tls = [f"--cacert={etcd.certs}/peer-ca.pem", f"--cert={etcd.certs}/peer.pem", f"--key={etcd.certs}/peer.key"]
+    command = ["etcdctl", f"--endpoints={etcd.endpoint}", *tls, "get", "--prefix", prefix, "--write-out=json"]
+    sizes = {}
+    for item in json.loads(subprocess.check_output([*command, f"--dial-timeout={TIMEOUT}s"]))["kvs"]:
+        key, value = base64.b64decode(item["key"]), base64.b64decode(item.get("value", ""))
+        sizes[key.decode().removeprefix(prefix)] = len(key) + len(value)
+    return sizes
+
+
+def without_jobs(sizes: dict[str, int]) -> dict[str, int]:
+    """Leaves out the jobs, and the reports of jobs that are still listed."""
+
+    def is_of_job(key: str) -> bool:
+        found = re.match(r"coordinator/(?:job|report)/(\d+)", key)
+        return found is not None and f"coordinator/job/{found[1]}" in sizes
+
+    return {key: size for key, size in sizes.items() if not is_of_job(key)}
+
+
+def rise(values: list[float]) -> float:
+    """The slope after the first third, per third. It is the median over all pairs, which single peaks do not move."""
+    pairs = itertools.combinations(enumerate(values[len(values) // 3 :]), 2)
+    slopes = ((later - earlier) / (end - start) for (start, earlier), (end, later) in pairs)
+    return statistics.median(slopes) * len(values) / 3
+
+
+def keeps_growing(what: str, values: list[float]) -> bool:
+    """Whether a figure rises faster than `RISE_MAX` allows."""
+    share, amount = RISE_MAX[what]
+    return rise(values) > share * statistics.median(values) + amount
+
+
 def usage(site: ClusterSite) -> dict[str, float]:
     """What the first node, which is never killed, and etcd use. Memory leaves out mapped files."""
     status = Path(f"/proc/{site.cluster.nodes[0].process.pid}/status").read_text()
     with urllib.request.urlopen(f"http://127.0.0.1:{site.cluster.etcd.metrics_port}/metrics", timeout=TIMEOUT) as page:
-        etcd = re.search(r"\netcd_mvcc_db_total_size_in_use_in_bytes (\S+)", page.read().decode())
+        etcd = {name: float(value) for name, value in re.findall(r"\netcd_(\w+) (\S+)", page.read().decode())}
+    keys = etcd_keys(site)
+    other_bytes = sum(without_jobs(keys).values())
     used = {
         "memory, MB": int(re.search(r"RssAnon:\s+(\d+)", status)[1]) / 1024,
         "open files": site.metric("process_open_fds"),
         "threads": site.metric("process_threads"),
         "tasks": site.metric("holdfast_process_tasks"),
-        "etcd, kB": float(etcd[1]) / 1024,
+        "etcd's file, kB": etcd["mvcc_db_total_size_in_use_in_bytes"] / 1024,
+        ETCD_REVISIONS: etcd["debugging_mvcc_current_revision"] - etcd["debugging_mvcc_compact_revision"],
+        ETCD_KEYS: other_bytes / 1024,
     }
     assert all(used.values()), f"{site.name} does not report all of {used}"
-    return used
+    return used | {"etcd's jobs, kB": (sum(keys.values()) - other_bytes) / 1024}
 
 
 class Soak:
@@ -195,15 +246,15 @@ class Soak:
         client.drop_collection(RESTORED, timeout=TIMEOUT)
 
     def report(self) -> list[str]:
-        """Prints the medians of each third of the run, and returns what keeps growing."""
+        """Prints the medians of each third of the run and the slope, and returns what keeps growing."""
         print("calls:", ", ".join(f"{count:,} {name}" for name, count in sorted(self.calls.items())))
-        print(f"{'median by third':<20}{'first':>9}{'second':>9}{'last':>9}")
+        print(f"{'median by third':<28}{'first':>9}{'second':>9}{'last':>9}{'slope':>9}")
         growing = []
         for (site, what), values in self.samples.items():
             bounds = itertools.pairwise(len(values) * third // 3 for third in range(4))
             first, second, last = (statistics.median(values[start:end]) for start, end in bounds)
-            print(f"{site + ': ' + what:<20}{first:9.0f}{second:9.0f}{last:9.0f}")
-            if last > second * GROWTH_MAX + NOISE[what]:
+            print(f"{site + ': ' + what:<28}{first:9.0f}{second:9.0f}{last:9.0f}{rise(values):+9.1f}")
+            if what in RISE_MAX and keeps_growing(what, values):
                 growing.append(f"{what} at {site}")
         return growing
 
