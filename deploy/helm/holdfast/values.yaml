@@ -106,6 +106,10 @@ serviceAccount:
 
 clusterDomain: cluster.local
 
+# Listens on IPv6 as well as IPv4, and gives the Services both families where Kubernetes has them.
+# Needed if the first address of a pod is one of IPv6. It fails on a kernel without IPv6.
+ipv6: false
+
 # For all pods of Holdfast.
 podAnnotations: {}
 podLabels: {}
@@ -164,11 +168,13 @@ minReadySeconds: 30
 
 # The etcd of a cluster. The chart runs none if settings.etcd.endpoints names yours.
 etcd:
-  image: quay.io/coreos/etcd:v3.5.21
+  # Empty: quay.io/coreos/etcd:v3.6.16, or v3.5.33 for an etcd that is still at 3.5. Argo CD and
+  # `helm template` can't see which is installed and get v3.5.33, so name the image for them.
+  image: ""
   # It can't be changed after the installation.
   replicas: 3
   # A member with an empty volume leaves etcd and joins it as a new one. Must be false while etcd is
-  # first formed, and may stay true afterwards.
+  # first formed, and may stay true afterwards. Two at once need etcd 3.5.30, 3.6.11 or later.
   replaceLostMembers: false
   resources: {requests: {cpu: 250m, memory: 1Gi}, limits: {memory: 1Gi}}
   volume: {size: 10Gi}
