@@ -127,8 +127,8 @@ pub fn exclusion(members: &[Member], me: &str) -> Option<String> {
                 error,
             } = example;
             return Some(format!(
-                "{me} gets no work, because {} can't reach {} ({error}): check rpc_advertised, the firewall and the certificates in [peer_tls]",
-                caller.node, callee.node
+                "{me} gets no work, because {} can't reach {} at {} ({error}): check rpc_advertised, the firewall and the certificates in [peer_tls]",
+                caller.node, callee.node, callee.address
             ));
         }
         links.retain(|link| !link.involves(&worst.node));

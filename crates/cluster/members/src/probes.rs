@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use futures::future::{BoxFuture, join_all, try_join_all};
+use futures::future::{BoxFuture, TryFutureExt, join_all, select_ok, try_join_all};
 use tokio::{
     sync::watch,
     time::{Instant, sleep, sleep_until, timeout},
@@ -32,7 +32,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Time between two probes of a member that is reported.
 const RECHECK_EVERY: Duration = Duration::from_secs(1);
 /// How long a joining process waits for the probes of members that may have died.
-const JOIN_WAIT_MAX: Duration = Duration::from_secs(3);
+const JOIN_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The network between the members.
 pub trait Prober: Send + Sync {
@@ -120,9 +120,7 @@ impl Monitor {
             }
             known_reports = reports;
 
-            let (reported, others): (Vec<&Member>, Vec<&Member>) = callees
-                .iter()
-                .partition(|it| matches!(known.get(&it.incarnation), Some(Err(_))));
+            let (_, others) = split_reported(&callees, &known);
             let mut suspects = others.clone();
             suspects.retain(|it| {
                 !known.contains_key(&it.incarnation) || addresses.contains(&it.address)
@@ -140,32 +138,44 @@ impl Monitor {
             }
             results.send_replace(known.clone());
 
-            if !reported.is_empty() && recheck_at <= Instant::now() {
-                let outcomes = join_all(Vec::from_iter(
-                    reported.iter().map(|it| self.probe_patiently(it)),
-                ))
-                .await;
-                // The first error is kept, because every change of the text would be written to etcd.
-                known.extend(
-                    reported
-                        .iter()
-                        .map(|it| it.incarnation)
-                        .zip(outcomes)
-                        .filter(|(_, outcome)| outcome.is_ok()),
-                );
-                results.send_replace(known.clone());
-                recheck_at = Instant::now() + RECHECK_EVERY;
-            }
-
-            let next_suspects = async {
-                sleep(PAUSE).await;
-                self.prober.suspects().await
-            };
+            let (reported, others) = split_reported(&callees, &known);
             tokio::select! {
                 () = members.changed() => {}
-                next = next_suspects => addresses = next,
-                () = sleep_until(recheck_at), if known.values().any(Result::is_err) => {}
+                next = self.next_suspects(&others) => addresses = next,
+                member = self.first_to_recover(&reported, &mut recheck_at) => {
+                    results.send_modify(|known| drop(known.insert(member, Ok(()))));
+                }
             }
+        }
+    }
+
+    /// Waits for failed or slow calls to these members, and returns their addresses.
+    async fn next_suspects(&self, members: &[&Member]) -> BTreeSet<Arc<str>> {
+        loop {
+            sleep(PAUSE).await;
+            let mut addresses = self.prober.suspects().await;
+            addresses.retain(|address| members.iter().any(|it| it.address == *address));
+            if !addresses.is_empty() {
+                return addresses;
+            }
+        }
+    }
+
+    /// Probes the reported members from time to time, and returns the incarnation of the first that answers.
+    async fn first_to_recover(&self, reported: &[&Member], next_at: &mut Instant) -> u64 {
+        if reported.is_empty() {
+            return std::future::pending().await;
+        }
+        loop {
+            sleep_until(*next_at).await;
+            let probes: Vec<_> = reported
+                .iter()
+                .map(|it| self.prober.probe(it).map_ok(|()| it.incarnation))
+                .collect();
+            if let Ok((incarnation, _)) = select_ok(probes).await {
+                return incarnation;
+            }
+            *next_at = Instant::now() + RECHECK_EVERY;
         }
     }
 
@@ -187,12 +197,9 @@ impl Monitor {
             }
             self.prober.probe(member).await
         };
-        timeout(SILENCE_MAX, attempts).await.unwrap_or_else(|_| {
-            Err(format!(
-                "node {}: no answer within {SILENCE_MAX:?}",
-                member.address
-            ))
-        })
+        timeout(SILENCE_MAX, attempts)
+            .await
+            .unwrap_or_else(|_| Err(format!("no answer within {SILENCE_MAX:?}")))
     }
 
     async fn keep_judging(&self, mut results: watch::Receiver<Results>) -> Infallible {
@@ -261,7 +268,8 @@ impl Monitor {
                     if link.involves(me) {
                         link.involves(&other.node) && link.is_acknowledged()
                     } else {
-                        link.callee.node == other.node
+                        // The other member seems to have died.
+                        link.callee.node == other.node && !link.is_acknowledged()
                     }
                 };
                 was_called && has_called || links.iter().any(is_reported)
@@ -283,6 +291,16 @@ impl Monitor {
             self.findings.send_replace(findings);
         }
     }
+}
+
+/// Divides members into those whose last probe has failed, and the others.
+fn split_reported<'m>(
+    members: &[&'m Member],
+    results: &Results,
+) -> (Vec<&'m Member>, Vec<&'m Member>) {
+    members
+        .iter()
+        .partition(|it| matches!(results.get(&it.incarnation), Some(Err(_))))
 }
 
 fn takes_calls(member: &Member) -> bool {

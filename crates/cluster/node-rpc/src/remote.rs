@@ -118,11 +118,12 @@ impl RemoteNodes {
     /// Checks that the process with this incarnation answers at this address.
     ///
     /// # Errors
-    /// `Unavailable` if no process answers, or another one.
-    pub async fn probe(&self, address: &str, incarnation: u64) -> Result<(), Failure> {
-        crate::clock::read(&self.peer(address), Some(incarnation))
-            .await
+    /// No process answers, or another one. The reason does not repeat the address.
+    pub async fn probe(&self, address: &str, incarnation: u64) -> Result<(), String> {
+        let answer = crate::clock::read(&self.peer(address), Some(incarnation)).await;
+        answer
             .map(drop)
+            .map_err(|failure| failure.message.replace(&format!("node {address}: "), ""))
     }
 
     /// Waits until a call has broken or is slow, and returns the addresses of all such calls since the last

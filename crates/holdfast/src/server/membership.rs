@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::Context;
-use futures::{TryFutureExt, future::BoxFuture};
+use futures::future::BoxFuture;
 use holdfast_admin::requirements::Requirements;
 use holdfast_members::{
     ActiveCoordinator, CoordinatorWatch, Member, MemberRole, Members, OverridesWatch, Owners,
@@ -197,11 +197,7 @@ struct RemoteProber(Arc<RemoteNodes>);
 
 impl Prober for RemoteProber {
     fn probe<'a>(&'a self, member: &'a Member) -> BoxFuture<'a, Result<(), String>> {
-        Box::pin(
-            self.0
-                .probe(&member.address, member.incarnation)
-                .map_err(|failure| failure.message),
-        )
+        Box::pin(self.0.probe(&member.address, member.incarnation))
     }
 
     fn suspects(&self) -> BoxFuture<'_, BTreeSet<Arc<str>>> {

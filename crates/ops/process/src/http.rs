@@ -249,6 +249,7 @@ impl Endpoints {
         let restricted = middleware::from_fn_with_state(self.public_port, commands::admit);
         let commands = self
             .api
+            .clone()
             .http_routes()
             .route("/diagnostics", get(diagnostics).with_state(self.clone()))
             .route_layer(restricted);

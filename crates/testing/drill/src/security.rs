@@ -56,7 +56,7 @@ impl Security {
         let mut settings = vec![
             ("auth.enabled".to_owned(), "true".to_owned()),
             ("auth.root_password".to_owned(), PASSWORD.to_owned()),
-            // Nobody can log in before a proxy has started, and metrics are read without a login.
+            // `open_metrics` lets drills read metrics before a proxy has created the first user.
             ("auth.open_metrics".to_owned(), "true".to_owned()),
         ];
         for (section, name, ca) in [

@@ -110,7 +110,7 @@ impl Issuer {
         if discovery.issuer != self.url {
             let own = shorten(&discovery.issuer);
             return Err(format!(
-                "the provider calls itself {own:?}: auth.oidc.issuer must be exactly that"
+                "the provider calls itself {own:?}: its setting issuer must be exactly that"
             ));
         }
         let request = self.client.get(endpoint("jwks_uri", &discovery.jwks_uri)?);

@@ -129,7 +129,7 @@ impl State {
                 if self.problem.as_ref() != Some(&problem) {
                     tracing::warn!(
                         %problem,
-                        "the keys of the identity provider can't be fetched: known ones stay in use for auth.oidc.keys_age_max"
+                        "the keys of the identity provider can't be fetched: known ones stay in use for its keys_age_max"
                     );
                 }
                 self.problem = Some(problem);

@@ -46,7 +46,7 @@ pub enum TokenError {
     #[error("the token's signature matches no current key of the provider: get a new token")]
     Signature,
     /// The token is meant for another service.
-    #[error("the token's audience is not in auth.oidc.audiences")]
+    #[error("the token's audience is not in the setting audiences of its issuer")]
     Audience,
     /// The token has expired.
     #[error("the token has expired: get a new one")]
@@ -56,7 +56,7 @@ pub enum TokenError {
     Early,
     /// The provider knows the user, but the settings give it no role.
     #[error(
-        "the token has no group with a role: check auth.oidc.group_roles and auth.oidc.groups_claim"
+        "the token has no group with a role: check the settings group_roles and groups_claim of its issuer"
     )]
     NoRole,
     /// The token has a pointer in place of its groups, as Entra ID sends it for more than 200.

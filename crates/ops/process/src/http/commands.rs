@@ -16,7 +16,7 @@ use super::{
 };
 
 /// These routes only report on health, as `/status` does.
-const MONITORING: [&str; 3] = ["/check", "/verdict", "/region/status"];
+const MONITORING: [&str; 4] = ["/check", "/diagnostics", "/verdict", "/region/status"];
 
 /// Refuses a caller whom the public port may keep out.
 pub(super) async fn admit(

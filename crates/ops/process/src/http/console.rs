@@ -16,7 +16,6 @@ use axum::{
 use holdfast_access::{Place, Principal, Privilege};
 use holdfast_admission::recovery;
 use holdfast_meta::DEFAULT_DATABASE;
-use holdfast_settings::Config;
 use serde_json::{Value, json};
 use tonic::{codegen::Service, transport::server::TcpConnectInfo};
 

@@ -61,6 +61,11 @@ fn coerce(given: &mut Dict, defaults: &Dict) {
                 coerce(given, defaults);
                 None
             }
+            (None, Value::Dict(_, issuers)) if key == "issuers" => {
+                let defaults = issuer_defaults(defaults, issuers.keys().map(String::as_str));
+                coerce(issuers, &defaults);
+                None
+            }
             (Some(Value::Num(..)), Value::String(_, text)) if is_size(key) => bytes(text),
             (Some(Value::Array(..)), Value::String(_, text)) => Some(list(text)),
             _ => None,
@@ -69,6 +74,13 @@ fn coerce(given: &mut Dict, defaults: &Dict) {
             *value = coerced;
         }
     }
+}
+
+/// The defaults of the tables with these names in `auth.issuers`, which are those of `auth.oidc`.
+fn issuer_defaults<'n>(auth: &Dict, names: impl Iterator<Item = &'n str>) -> Dict {
+    names
+        .filter_map(|name| Some((name.to_owned(), auth.get("oidc")?.clone())))
+        .collect()
 }
 
 /// Whether a key is a size in bytes, such as `segment_bytes` or `scrub_bytes_per_second`.
@@ -137,7 +149,11 @@ fn insert_variable(given: &mut Dict, defaults: &Dict, key: &str, text: &str) {
         given.insert(key.to_owned(), value);
         return;
     };
-    let nothing = Dict::new();
+    let fallback = if table == "issuers" {
+        issuer_defaults(defaults, rest.split('.').take(1))
+    } else {
+        Dict::new()
+    };
     let defaults = defaults.get(table).and_then(Value::as_dict);
     let inner = given
         .entry(table.to_owned())
@@ -145,7 +161,7 @@ fn insert_variable(given: &mut Dict, defaults: &Dict, key: &str, text: &str) {
     // If the variable of the table itself was set to something that is not a table, that value
     // stays and is refused.
     if let Value::Dict(_, inner) = inner {
-        insert_variable(inner, defaults.unwrap_or(&nothing), rest, text);
+        insert_variable(inner, defaults.unwrap_or(&fallback), rest, text);
     }
 }
 

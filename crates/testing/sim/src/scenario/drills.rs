@@ -79,9 +79,9 @@ async fn writes_resume_within_three_seconds_after_a_zone_is_cut_off(cx: Context)
     outside.extend(site.bucket.iter().map(|bucket| bucket.machine));
     for node in &site.nodes {
         if zone(node) == zone(&owner) {
-            inside.push(node.machine)
+            inside.push(node.machine);
         } else {
-            outside.push(node.machine)
+            outside.push(node.machine);
         }
     }
     let fault = async {
