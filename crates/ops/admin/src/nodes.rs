@@ -84,6 +84,20 @@ pub async fn drain(client: &ClusterClient, how: &DrainNode) -> anyhow::Result<Dr
     })
 }
 
+/// Removes the drain of a node that has left for good, and the overrides that give it channels.
+///
+/// # Errors
+/// etcd does not answer.
+pub async fn remove_overrides(client: &ClusterClient, node: &str) -> anyhow::Result<()> {
+    let mut changes = Txn::new().delete(overrides::drain_key(node));
+    for (channel, owner) in OperatorOverrides::read(&*client.store).await?.owners {
+        if &*owner == node {
+            changes = changes.delete(overrides::owner_key(channel));
+        }
+    }
+    write(&client.store, changes).await
+}
+
 /// Work that other nodes have not yet taken over from a node.
 #[derive(Debug, Default, Serialize, JsonSchema)]
 struct RemainingWork {

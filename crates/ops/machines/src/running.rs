@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context, ensure};
 use holdfast_admin::{ClusterClient, http, wal};
-use holdfast_members::{Members, OperatorOverrides};
+use holdfast_members::Members;
 use holdfast_meta_etcd::{EtcdMember, EtcdStore};
 use holdfast_proto::admin::DrainNode;
 use holdfast_settings::Config;
@@ -135,21 +135,7 @@ impl RunningCluster {
         if self.has_log_node(machine).await? {
             wal::forget(&self.client, &machine.name).await?;
         }
-        if OperatorOverrides::read(&*self.etcd)
-            .await?
-            .drained
-            .contains(&*machine.name)
-        {
-            holdfast_admin::nodes::drain(
-                &self.client,
-                &DrainNode {
-                    cancel: true,
-                    ..drain_of(machine)
-                },
-            )
-            .await?;
-        }
-        Ok(())
+        holdfast_admin::nodes::remove_overrides(&self.client, &machine.name).await
     }
 }
 
