@@ -12,12 +12,11 @@ import urllib.request
 import pytest
 from expect import UNSUPPORTED
 from pymilvus import MilvusClient
+from rest_requests import PASSWORD, PREFIX, valid_requests
 from server import Server
 
 pytestmark = pytest.mark.process
 
-PREFIX = "/v2/vectordb/"
-PASSWORD = "a-password-of-everybody"
 LOGINS = {who: f"{who}:{PASSWORD}" for who in ("reader", "stranger", "root")}
 
 #: Routes that every user may call. They concern no object, or show only what the user may know.
@@ -49,53 +48,6 @@ READS = {
     "partitions/get_stats",
     "partitions/has",
     "partitions/list",
-}
-#: Values of the parameters that a route must have.
-VALUES = {
-    "aliasName": "books",
-    "collectionName": "books",
-    "data": [[1, 2]],
-    "dbName": "default",
-    "fieldName": "vector",
-    "files": [["a.parquet"]],
-    "function": {"name": "f", "type": "BM25", "inputFieldNames": ["a"], "outputFieldNames": ["b"]},
-    "functionName": "f",
-    "id": [1],
-    "indexName": "vector",
-    "indexParams": [{"fieldName": "vector", "metricType": "L2"}],
-    "jobID": 1,
-    "jobId": "1",
-    "name": "group",
-    "newCollectionName": "nooks",
-    "newPassword": PASSWORD,
-    "objectName": "books",
-    "objectType": "Collection",
-    "partitionName": "part",
-    "partitionNames": ["part"],
-    "password": PASSWORD,
-    "path": "words.txt",
-    "privilege": "Search",
-    "privilegeGroupName": "group",
-    "replicaNum": 1,
-    "resource_groups": {"group": {}},
-    "roleName": "somebodys",
-    "schema": {"fieldName": "more", "dataType": "Int64", "nullable": True},
-    "search": [{"data": [[1, 2]], "annsField": "vector", "limit": 1}],
-    "sourceRgName": "a",
-    "targetRgName": "b",
-    "text": ["some words"],
-    "userName": "somebody",
-}
-#: Further parameters of some routes.
-FURTHER = {
-    "collections/create": {"dimension": 2},
-    "collections/struct_fields/add": {"schema": {"fieldName": "parts", "fields": []}},
-    "entities/delete": {"filter": "id in [1]"},
-    "entities/insert": {"data": [{"id": 1, "vector": [1, 2]}]},
-    "entities/search": {"data": [[1, 2]]},
-    "entities/upsert": {"data": [{"id": 1, "vector": [1, 2]}]},
-    # Without one, it is about all collections of the database.
-    "jobs/import/list": {"collectionName": "books"},
 }
 
 
@@ -131,20 +83,8 @@ def ask(url: str, login: str = "", body: bytes | None = None) -> tuple[int, byte
         return refusal.code, refusal.read()
 
 
-def requests(server) -> dict[str, dict]:
-    """A request for each route, with everything that it must have, as the description says."""
-    document = json.loads(ask(server.uri + PREFIX + "openapi.json")[1])
-    schemas, made = document["components"]["schemas"], {}
-    for path, methods in document["paths"].items():
-        [body] = methods["post"]["requestBody"]["content"].values()
-        schema = schemas.get(body["schema"].get("$ref", "").rpartition("/")[2], body["schema"])
-        route = path.removeprefix(PREFIX)
-        made[route] = {name: VALUES[name] for name in schema.get("required", ())} | FURTHER.get(route, {})
-    return made
-
-
 def test_every_rest_route(closed_server):
-    routes = requests(closed_server)
+    routes = valid_requests(json.loads(ask(closed_server.uri + PREFIX + "openapi.json")[1]))
     assert len(routes) > 80
 
     def call(route: str, login: str) -> tuple[int, int]:
