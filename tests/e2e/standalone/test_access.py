@@ -407,8 +407,9 @@ def test_without_authentication_everything_goes_on_working(start_server):
 
 
 def test_the_set_up_of_the_documentation_works(start_server, tmp_path):
-    text = (PROJECT / "docs" / "security.md").read_text().split("\n## Set-up\n")[1].split("\n## ")[0]
-    commands, session = re.findall(r"```(?:sh|python)\n(.*?)```", text, re.DOTALL)
+    text = (PROJECT / "docs" / "security.md").read_text()
+    commands, check, create_key, _ = re.findall(r"```sh\n(.*?)```", text, re.DOTALL)
+    session = "".join(re.findall(r"```python\n(.*?)```", text, re.DOTALL))
     settings, _, rest = commands.partition("holdfast standalone")
     assert not rest.strip()
     binary = f"holdfast() {{ '{find_binary()}' \"$@\"; }}\n"
@@ -425,18 +426,12 @@ def test_the_set_up_of_the_documentation_works(start_server, tmp_path):
     files = {name: str(tmp_path / value) for name, value in exported.items() if name.endswith("_FILE")}
     server = start_server(env=exported | files)
 
-    token, ca = f"root:{exported['HOLDFAST_AUTH__ROOT_PASSWORD']}", files["HOLDFAST_TLS__CA_FILE"]
-    root = MilvusClient(f"https://{server.grpc_address}", token=token, server_pem_path=ca)
-    root.create_collection("books", dimension=2)
-    root.create_collection("others", dimension=2)
-    root.close()
-    session = session.replace("localhost:19530", server.grpc_address)
-    session += f"""
-app = MilvusClient("https://{server.grpc_address}", token="app:another password", server_pem_path="certs/ca.pem")
-assert app.list_collections() == ["books"]
-"""
-    done = subprocess.run(
-        [sys.executable, "-c", session], cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False
-    )
-    assert done.returncode == 0, done.stderr
+    def run(program: list[str], code: str) -> str:
+        code = code.replace("localhost:19530", server.grpc_address).replace(":9091", f":{server.http_port}")
+        options = {"cwd": tmp_path, "env": inherited_environment(), "timeout": 60}
+        return subprocess.check_output([*program, code], text=True, **options)
+
+    assert run([sys.executable, "-c"], session) == "['books']\n"
+    assert "tier" in run(["bash", "-euc"], binary + check)
+    assert '"key":"hf_' in run(["bash", "-euc"], create_key.replace("-u root", '-u "$(cat token)"'))
     wait_until("it is audited", lambda: '"call":"CreateCredential"' in (tmp_path / "audit.log").read_text())
