@@ -21,6 +21,13 @@ vault_keys() {
     e2e tests/e2e/external/test_vault.py
 }
 
+# Logins with the tokens of a real Kubernetes API server.
+service_accounts() {
+    local PATH=$PATH:$target/apiserver/bin
+    from_conda apiserver kube-apiserver kubernetes-server=1.34.3 || return 1
+    e2e tests/e2e/external/test_service_accounts.py
+}
+
 # The recipes for moving in, with the real programs.
 other_stores() {
     local PATH=$target/stores/bin:$PATH
@@ -49,7 +56,7 @@ encrypted() {
         tests/e2e/*/test_{backups,branches,moments,restores,second_bucket,window}*.py
 }
 
-release_parts=(e2e encrypted sdk vault stores cluster simulation moments log drills regions upgrade copy limits index arm helm package soak)
+release_parts=(e2e encrypted sdk vault sso stores cluster simulation moments log drills regions upgrade copy limits index arm helm package soak)
 
 release_part() {
     case $1 in
@@ -61,6 +68,7 @@ release_part() {
         sdk) step sdk rust_sdk ;;
         stores) step stores other_stores ;;
         vault) step vault vault_keys ;;
+        sso) step sso service_accounts ;;
         cluster)
             # The other tests would wait behind the large index for the cluster's only worker.
             step cluster cluster -k "not on_real_embeddings"

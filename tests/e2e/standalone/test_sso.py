@@ -3,35 +3,19 @@
 import json
 import subprocess
 import time
-import urllib.error
-import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import grpc
 import pytest
 from browser import button, enter, new_page, run_chromium
-from identity import CLIENT_SECRET, MANY_GROUPS, ROOT, RealProvider, audited, new_key, settings
+from identity import CLIENT_SECRET, MANY_GROUPS, ROOT, RealProvider, ask, audited, new_key, session, settings
 from identity import provider as provider
 from playwright.sync_api import expect
 from pymilvus import MilvusClient
 from server import find_binary, run_holdfast, wait_until
 
 pytestmark = pytest.mark.process
-
-
-def ask(url: str, token: str, body: dict | None = None) -> tuple[int, str]:
-    headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
-    request = urllib.request.Request(url, None if body is None else json.dumps(body).encode(), headers)
-    try:
-        with urllib.request.urlopen(request, timeout=90) as answer:
-            return answer.status, answer.read().decode()
-    except urllib.error.HTTPError as refused:
-        return refused.code, refused.read().decode()
-
-
-def session(server, token: str) -> tuple[int, str]:
-    return ask(f"{server.http}/session", token)
 
 
 def test_groups_decide_what_a_token_may_do(provider, start_server, tmp_path):

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import json
+import re
 import ssl
 import threading
 import time
+import urllib.error
 import urllib.request
 import warnings
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -30,19 +32,43 @@ def settings(issuer: str, **more: str) -> dict[str, str]:
     return logins | {f"HOLDFAST_AUTH__OIDC__{key.upper()}": value for key, value in oidc.items()}
 
 
+def recipe(heading: str, **changed: object) -> str:
+    """The settings under a heading of the manual's page on single sign-on, with other values for some of their keys."""
+    section = (PROJECT / "docs/operations/single-sign-on.md").read_text().split(f"# {heading}\n")[1]
+    text = re.search(r"```toml\n(.*?)```", section, re.DOTALL)[1]
+    for key, value in changed.items():
+        text = re.sub(rf"(?m)^{key} = .*", f'{key} = "{value}"', text)
+    return text
+
+
+def ask(url: str, token: str, body: dict | None = None) -> tuple[int, str]:
+    headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
+    request = urllib.request.Request(url, None if body is None else json.dumps(body).encode(), headers)
+    try:
+        with urllib.request.urlopen(request, timeout=90) as answer:
+            return answer.status, answer.read().decode()
+    except urllib.error.HTTPError as refused:
+        return refused.code, refused.read().decode()
+
+
+def session(server, token: str) -> tuple[int, str]:
+    return ask(f"{server.http}/session", token)
+
+
 def new_key(kind: str = "EC", size: str | int = "P-256"):
     """A private key with an id."""
     return jwk.generate_key(kind, size, auto_kid=True)
 
 
 class MockProvider(ThreadingHTTPServer):
-    """Publishes `keys`, unless it `is_down`."""
+    """Publishes `keys`, unless it `is_down` or a request lacks its `bearer` token."""
 
     def __init__(self):
         super().__init__(("127.0.0.1", 0), _Documents)
         self.issuer = f"http://127.0.0.1:{self.server_port}/realm/"
         self.keys = [new_key()]
         self.is_down = False
+        self.bearer: str | None = None
         self.fetches = 0
         threading.Thread(target=self.serve_forever, args=(0.05,), daemon=True).start()
 
@@ -65,10 +91,15 @@ class _Documents(BaseHTTPRequestHandler):
         mock = self.server
         mock.fetches += self.path == "/realm/keys"
         documents = {
-            "/realm/.well-known/openid-configuration": {"issuer": mock.issuer, "jwks_uri": mock.issuer + "keys"},
+            "/realm/.well-known/openid-configuration": {
+                "issuer": mock.issuer,
+                "jwks_uri": mock.issuer + "keys",
+                "authorization_endpoint": mock.issuer + "login",
+            },
             "/realm/keys": {"keys": [{"kty": "unknown"}, *(key.as_dict(private=False) for key in mock.keys)]},
         }
-        self.send_response(503 if mock.is_down else 200)
+        is_allowed = self.headers["Authorization"] == (mock.bearer and f"Bearer {mock.bearer}")
+        self.send_response(503 if mock.is_down else 200 if is_allowed else 403)
         self.end_headers()
         self.wfile.write(json.dumps(documents[self.path]).encode())
 
