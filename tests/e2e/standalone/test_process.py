@@ -208,7 +208,10 @@ def test_a_wrong_configuration_is_refused_by_key(tmp_path, text, pattern):
 @pytest.mark.parametrize("file", sorted((PROJECT / "configs").glob("*.toml")), ids=lambda file: file.stem)
 def test_the_files_of_all_roles_can_be_checked(file):
     checked = run_holdfast("config", "check", "--config", str(file))
-    assert checked.stdout == "the configuration is valid\n", checked.stderr
+    *warnings, result = checked.stdout.splitlines() or [checked.stderr]
+    assert result == "the configuration is valid"
+    # The files of the roles ask for logins, and leave the certificates to the operator.
+    assert [line for line in warnings if not line.endswith('tls.mode = "require"')] == []
 
 
 def test_settings_accept_units_and_lists():
