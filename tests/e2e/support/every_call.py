@@ -1,4 +1,4 @@
-"""One call of every kind, with what it needs. The table in docs/operations/cluster.md says the same."""
+"""One call of every kind, with what it needs. The table in docs/reference/cluster.md says the same."""
 
 from __future__ import annotations
 
