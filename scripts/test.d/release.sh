@@ -14,6 +14,12 @@ copy_drill() {
     tests/e2e/run drills/copy_drill.py "${sources[@]}"
 }
 
+# The manual's page on clusters, with the Debian package in containers.
+machines_drill() {
+    { command -v debootstrap && command -v ip && command -v pgrep; } || debian debootstrap iproute2 procps || return 1
+    scripts/package deb && tests/e2e/run drills/machines_drill.py dist/holdfast_*.deb
+}
+
 # Root keys in a real Vault, which takes 400 MB.
 vault_keys() {
     local PATH=$PATH:$target/vault/bin
@@ -49,7 +55,7 @@ encrypted() {
         tests/e2e/*/test_{backups,branches,moments,restores,second_bucket,window}*.py
 }
 
-release_parts=(e2e encrypted sdk vault stores cluster simulation moments log drills regions upgrade copy limits index arm helm package soak)
+release_parts=(e2e encrypted sdk vault stores cluster simulation moments log drills regions upgrade machines copy limits index arm helm package soak)
 
 release_part() {
     case $1 in
@@ -76,6 +82,7 @@ release_part() {
         drills) step drills "$bin/holdfast-drill" run all --json "$target/drills.json" ;;
         regions) step regions tests/e2e/run drills/region_drill.py ;;
         upgrade) step upgrade tests/e2e/run drills/upgrade_drill.py ;;
+        machines) step machines machines_drill ;;
         copy) step copy copy_drill ;;
         limits) step limits .venv/bin/python benches/limits --bin "$HOLDFAST_BIN" --short ;;
         index)
