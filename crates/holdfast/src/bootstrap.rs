@@ -50,7 +50,7 @@ pub(crate) async fn run(flags: &BootstrapFlags) -> anyhow::Result<(String, anyho
             let (summary, ties) = bootstrap::from_store(&store, &config, intent).await?;
             let reach = reach(&ties, &config, intent);
             Ok((
-                from_store(&summary, &config, &reach),
+                from_store(&summary, &config, flags, &reach),
                 summary.verdict(config.recovery.window),
             ))
         }
@@ -65,7 +65,7 @@ pub(crate) async fn run(flags: &BootstrapFlags) -> anyhow::Result<(String, anyho
                     "{count} collections are missing, all others are served: restore them from another backup"
                 )),
             };
-            Ok((from_backup(&done, &config, &reach), verdict))
+            Ok((from_backup(&done, &config, flags, &reach), verdict))
         }
     }
 }
@@ -139,17 +139,20 @@ fn in_etcd(done: &InEtcd, reach: &str) -> String {
     text + reach + "the processes of the cluster go on; start those that are stopped\n"
 }
 
-fn from_store(summary: &Summary, config: &Config, reach: &str) -> String {
+fn from_store(summary: &Summary, config: &Config, flags: &BootstrapFlags, reach: &str) -> String {
     let shown = config.data_dir.display();
     let mut text = format!(
         "{shown} has {} collections; what was only in the log of the old server is missing\n",
         summary.collections.len()
     );
     text.extend(summary.losses.iter().map(|line| format!("{line}\n")));
-    format!("{text}{AS_COPIED}{reach}start it with: holdfast standalone --data-dir {shown}\n")
+    format!(
+        "{text}{AS_COPIED}{reach}start it with: {}\n",
+        start_command(config, flags)
+    )
 }
 
-fn from_backup(done: &FromBackup, config: &Config, reach: &str) -> String {
+fn from_backup(done: &FromBackup, config: &Config, flags: &BootstrapFlags, reach: &str) -> String {
     let backup = &done.backup;
     let shown = config.data_dir.display();
     let mut text = format!(
@@ -170,5 +173,21 @@ fn from_backup(done: &FromBackup, config: &Config, reach: &str) -> String {
     } else {
         "start it with"
     };
-    format!("{text}{reach}{settings}: holdfast standalone --data-dir {shown}\n")
+    format!(
+        "{text}{reach}{settings}: {}\n",
+        start_command(config, flags)
+    )
+}
+
+/// The command that starts the rebuilt standalone server.
+fn start_command(config: &Config, flags: &BootstrapFlags) -> String {
+    let file = flags
+        .config
+        .as_ref()
+        .map(|file| format!(" --config {}", file.display()));
+    format!(
+        "holdfast standalone --data-dir {}{}",
+        config.data_dir.display(),
+        file.unwrap_or_default()
+    )
 }

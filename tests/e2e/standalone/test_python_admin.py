@@ -41,7 +41,7 @@ def test_files_and_frames_are_imported(holdfast, shop, tmp_path):
     plan = admin.import_file(file, text=["answer"], dry_run=True)
     assert ([field.name for field in plan.fields if field.key], plan.rows, plan.written) == (["id"], 2, 0)
     assert client.list_collections() == []
-    done = admin.import_file(file, text=["answer"])
+    done = admin.import_file(file, text="answer")
     assert (done.collection, done.written) == ("faq", 2)
     (hits,) = client.search("faq", ["password"], output_fields=["zip"], consistency_level="Strong")
     assert [hit["zip"] for hit in hits] == ["01067"]

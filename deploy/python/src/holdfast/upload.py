@@ -20,15 +20,15 @@ class ImportOptions(TypedDict, total=False):
     dry_run: bool
     key: str
     generate_key: bool
-    text: list[str]
+    text: str | list[str]
     analyzer: str
-    embed: list[str]
+    embed: str | list[str]
     model_server: str
     model_params: dict[str, str]
     model: str
     types: dict[str, str]
     rename: dict[str, str]
-    exclude: list[str]
+    exclude: str | list[str]
     metric: str
     separator: str
     null: str
@@ -44,6 +44,7 @@ def upload(
     """Import files without holding them in memory, and return the report."""
     sizes = [(path, _size(path)) for path in paths]
     request = {key: value for key, value in options.items() if value is not None}
+    request |= {key: [request[key]] for key in ("text", "embed", "exclude") if isinstance(request.get(key), str)}
     request["files"] = [{"name": path.name, "bytes": size} for path, size in sizes]
     head = json.dumps(request).encode() + b"\n"
 

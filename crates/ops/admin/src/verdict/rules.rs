@@ -105,11 +105,14 @@ impl Assessment<'_> {
         } else {
             " outlives"
         };
+        // Only the settings say where a named location is.
+        let is_named = !source.starts_with('/') && !source.contains("://");
+        let settings = if is_named { " --config FILE" } else { "" };
         self.recoveries.push(Recovery {
             kind,
             loss_seconds: Duration::from_millis(loss_ms).as_secs_f64(),
             command: format!(
-                "holdfast bootstrap --from {} --data-dir NEW_DIR",
+                "holdfast bootstrap --from {} --data-dir NEW_DIR{settings}",
                 quoted(&source)
             ),
             assumes: format!("{source}{keys} this site"),

@@ -102,3 +102,12 @@ fn a_location_is_one_word_of_the_command() {
         r"holdfast bootstrap --from '/it'\''s here/b' --data-dir NEW_DIR"
     );
 }
+
+#[test]
+fn the_command_for_a_named_location_asks_for_the_settings() {
+    let verdict = judged(|it| it.copies.backups[0].location = "offsite".to_owned());
+    assert_eq!(
+        verdict.recovery.unwrap().command,
+        "holdfast bootstrap --from offsite/b --data-dir NEW_DIR --config FILE"
+    );
+}
