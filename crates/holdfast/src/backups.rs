@@ -4,15 +4,14 @@
 //! |-------------|---------------------------------------------------------------|
 //! | `remote`    | sends a task to a server, and waits for its end               |
 //! | `schedules` | adds, lists and removes schedules                             |
-//! | `shown`     | reports as text and JSON                                      |
 
 pub(crate) mod remote;
 pub(crate) mod schedules;
 
-pub(crate) use holdfast_admin::text::backups as shown;
 use std::time::Duration;
 
 use anyhow::Context;
+use holdfast_admin::text::backups as backup_text;
 use holdfast_backup::Progress;
 use holdfast_recovery::backups as local;
 use holdfast_types::backup::{
@@ -296,9 +295,9 @@ async fn run(
         found => Err(anyhow::anyhow!("{found} problems were found")),
     };
     let text = if flags.json {
-        shown::json(&report, &progress)
+        backup_text::json(&report, &progress)
     } else {
-        shown::text(&task, &report, &progress)
+        backup_text::text(&task, &report, &progress)
     };
     Ok((text, complete))
 }

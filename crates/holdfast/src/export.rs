@@ -5,13 +5,14 @@ use std::{path::PathBuf, time::Instant};
 use anyhow::{anyhow, ensure};
 use clap::Args;
 use holdfast_admin::export::{self, Export, Exported, Format, Progress};
+use holdfast_admin::text::backups::rows_progress;
 use holdfast_meta::DEFAULT_DATABASE;
 use holdfast_types::Timestamp;
 use tonic::Status;
 
 use crate::{
     Host,
-    backups::{remote, shown::rows_progress},
+    backups::remote,
     cli::{RemoteFlags, parse_time, split_collection},
 };
 

@@ -5,6 +5,7 @@ use std::{fmt::Write, time::Duration};
 use anyhow::{bail, ensure};
 use clap::Subcommand;
 use holdfast_admin::text::Table;
+use holdfast_admin::text::backups as backup_text;
 use holdfast_proto::{
     admin::{JobId, JobInfo, ListJobs, method},
     backup,
@@ -13,7 +14,7 @@ use holdfast_runtime::escape::one_line;
 use holdfast_types::{Timestamp, backup::BackupOutcome};
 use serde_json::{Value, json};
 
-use crate::{backups::shown, cli::RemoteFlags};
+use crate::cli::RemoteFlags;
 
 /// Polling interval for a job that is being cancelled.
 const ASK_PERIOD: Duration = Duration::from_millis(100);
@@ -106,10 +107,12 @@ fn show(mut job: JobInfo, as_json: bool) -> anyhow::Result<String> {
         let state = backup::job_from_wire(state);
         match state.outcome {
             Some(BackupOutcome::Done(report)) => {
-                text += &shown::text(&backup::task_from_wire(task)?, &report, &state.progress);
-                json["report"] = serde_json::from_str(&shown::json(&report, &state.progress))?;
+                text +=
+                    &backup_text::text(&backup::task_from_wire(task)?, &report, &state.progress);
+                json["report"] =
+                    serde_json::from_str(&backup_text::json(&report, &state.progress))?;
             }
-            None if state.progress.bytes > 0 => detail = shown::progress(&state.progress),
+            None if state.progress.bytes > 0 => detail = backup_text::progress(&state.progress),
             None | Some(BackupOutcome::Failed { .. }) => {}
         }
     }

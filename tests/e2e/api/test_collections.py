@@ -309,7 +309,12 @@ def test_field_limits_can_be_altered(client, name):
     assert seen["list"]["max_capacity"] == 3
     client.insert(name, long)
     assert client.get(name, 1, output_fields=["text"])[0]["text"] == "12345678"
-    for field, change in (("text", {"max_length": 2}), ("v", {"dim": 4}), ("v", {"nonsense": 1})):
+    for field, change in (
+        ("text", {"max_length": 0}),
+        ("list", {"max_capacity": 1}),
+        ("v", {"dim": 4}),
+        ("v", {"nonsense": 1}),
+    ):
         with refused(PARAMETER, next(iter(change))):
             client.alter_collection_field(name, field, change)
 

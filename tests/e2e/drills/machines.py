@@ -29,8 +29,8 @@ echo machine > /etc/hostname
 rm /etc/systemd/system/multi-user.target.wants/haproxy.service
 useradd --create-home --shell /bin/bash admin
 echo 'admin ALL=(ALL) NOPASSWD: ALL' > /etc/sudoers.d/admin
-mkdir /home/admin/.ssh
-cd /home/admin/.ssh
+mkdir ~admin/.ssh
+cd ~admin/.ssh
 ssh-keygen -q -t ed25519 -N '' -f id_ed25519
 cp id_ed25519.pub authorized_keys
 echo "10.0.0.* $(cat /etc/ssh/ssh_host_ed25519_key.pub)" > known_hosts
@@ -111,8 +111,8 @@ class Machine:
     def start(self, script: str) -> subprocess.Popen:
         """Starts a script as the user admin, in that user's home."""
         enter = f"nsenter --target {self.pid} --net --mount --pid --uts --ipc"
-        user = f"setpriv --reuid admin --regid admin --init-groups env -i -C /home/admin HOME=/home/admin {PATH}"
-        command = [*enter.split(), *user.split(), "bash", "-eo", "pipefail", "-c", script]
+        user = f"setpriv --reuid admin --regid admin --init-groups env -i {PATH}"
+        command = [*enter.split(), *user.split(), "bash", "-eo", "pipefail", "-c", f"export HOME=~admin; cd\n{script}"]
         return subprocess.Popen(
             command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
         )

@@ -137,8 +137,12 @@ def test_a_named_second_bucket_counts_until_it_is_emptied(start_server, tmp_path
     wait_until("it is safe", lambda: verdict(operator.run)["state"] == "safe", 60, 0.2)
     assert json.loads(operator.run("keys", "status", "--json"))["other_root_keys_are_unused"]
     command = verdict(operator.run)["recovery"]["command"].replace("NEW_DIR", str(tmp_path / "new"))
+    # The variables below name the location, so the file may be empty.
+    (tmp_path / "settings.toml").touch()
+    command = command.replace("FILE", str(tmp_path / "settings.toml"))
     done = run_holdfast(*shlex.split(command)[1:], "--isolated", env=named)
     assert done.returncode == 0, done.stderr
+    assert done.stdout.endswith(f"--config {tmp_path}/settings.toml\n")
     for name in s3.names():
         s3.client().delete_object(Bucket=BUCKET, Key=name)
     assert verdict(operator.run)["loss"] == "everything"

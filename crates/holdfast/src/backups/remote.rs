@@ -7,6 +7,7 @@ use std::{
 };
 
 use anyhow::bail;
+use holdfast_admin::text::backups as backup_text;
 use holdfast_client::Client;
 use holdfast_proto::{
     admin::{JobId, method},
@@ -15,7 +16,6 @@ use holdfast_proto::{
 use holdfast_types::backup::{BackupJob, BackupOutcome, BackupProgress, BackupReport, BackupTask};
 use tonic::{Code, Status};
 
-use super::shown;
 use crate::{Host, cli::RemoteFlags};
 
 /// Polling interval for a task: short at first, because many tasks finish quickly. It grows by a
@@ -137,7 +137,7 @@ pub(crate) struct ProgressLine {
 
 impl ProgressLine {
     pub(super) fn show(&mut self, progress: &BackupProgress) {
-        self.show_text(&shown::progress(progress));
+        self.show_text(&backup_text::progress(progress));
     }
 
     pub(crate) fn show_text(&mut self, text: &str) {
