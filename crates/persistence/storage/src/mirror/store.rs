@@ -294,10 +294,11 @@ impl Shared {
         in_task(async move { store.unless_down(PATIENCE, shared.settle()).await }).await?
     }
 
-    /// Waits until a read can see no unmirrored definition. The note that a restore has begun is none, so it does not
-    /// make other calls depend on the object store.
-    async fn settle_for_read(self: &Arc<Self>) -> Result<(), MetaError> {
-        if self.outbox.lock().has_only_notes() {
+    /// Waits until a read of this key or prefix can see nothing unmirrored. The note that a restore has begun
+    /// delays only reads of such notes, so that it does not make other calls depend on the object store.
+    async fn settle_for_read(self: &Arc<Self>, prefix: &str) -> Result<(), MetaError> {
+        let reads_notes = prefix.starts_with(RESTORING) || RESTORING.starts_with(prefix);
+        if !reads_notes && self.outbox.lock().has_only_notes() {
             return Ok(());
         }
         self.settle_for_call()
@@ -460,14 +461,14 @@ fn mirrored_changes(txn: &Txn) -> Vec<KeyChange> {
 impl MetaStore for MirroredStore {
     async fn get(&self, key: &str) -> Result<Option<Versioned>, MetaError> {
         if is_mirrored(key) && key != NEXT_ID {
-            self.0.settle_for_read().await?;
+            self.0.settle_for_read(key).await?;
         }
         self.0.inner.get(key).await
     }
 
     async fn range(&self, prefix: &str) -> Result<Range, MetaError> {
         if self.0.holds_back(prefix) {
-            self.0.settle_for_read().await?;
+            self.0.settle_for_read(prefix).await?;
         }
         self.0.inner.range(prefix).await
     }
