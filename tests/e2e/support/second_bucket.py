@@ -17,9 +17,12 @@ def report(server: Server) -> dict:
 
 
 def last_record(store: Path, channel: int) -> int:
-    """The last position in the archive of a channel."""
-    names = (re.fullmatch(r"\d+-(\d+)", path.name) for path in (store / f"archive/{channel}").rglob("*"))
-    return max((int(name[1]) for name in names if name), default=0)
+    """The last position in the newest timeline of a channel's archive. A lost timeline may reach further."""
+    folder = store / f"archive/{channel}"
+    pattern = re.compile(r"(\d+)\.(?:\d+/\d+-|fork\.\d+\.)(\d+)")
+    names = (pattern.fullmatch(str(path.relative_to(folder))) for path in folder.rglob("*"))
+    _, last = max(((int(name[1]), int(name[2])) for name in names if name), default=(0, 0))
+    return last
 
 
 def wait_for_second(servers: list[Server], second: Path) -> None:
