@@ -43,6 +43,8 @@ BOOKS = 500
 LATER_SERVERS = f"server node-4 {SUCCESSOR}:19530\nserver node-5 {EXTRA}:19530\n"
 #: Connects all clients to the machine that will be lost, for as long as it runs.
 WORST_CASE = "use-server node-3 if TRUE\n"
+#: Makes the load balancer show the state of each server.
+STATISTICS = f"listen statistics\nbind {OPERATOR}:9002\nmode http\nstats uri /\n"
 #: Settings for another HAProxy, because the mock of S3 listens only on the loopback address.
 BUCKET_RELAY = f"listen buckets\nbind {OPERATOR}:9000\ntimeout connect 5s\nserver mock 127.0.0.1:9001\n"
 
@@ -59,6 +61,12 @@ def commands(heading: str) -> list[str]:
     for language, text in blocks(heading, "sh", "console"):
         found += [text] if language == "sh" else re.findall(r"^\$ ((?:.*\\\n)*.*)", text, re.M)
     return found
+
+
+def servers_down() -> set[str]:
+    """The names of the servers to which the load balancer sends no clients."""
+    with urllib.request.urlopen(f"http://{OPERATOR}:9002/;csv", timeout=10) as page:
+        return set(re.findall(r"^holdfast,(node-\d+),.*,DOWN,", page.read().decode(), re.M))
 
 
 def row(key: int) -> dict:
@@ -168,6 +176,11 @@ class Drill:
         for bucket in ("books", "backups"):
             urllib.request.urlopen(urllib.request.Request(f"http://{OPERATOR}:9000/{bucket}", method="PUT")).close()
 
+    def boot_later(self, host: str) -> None:
+        """Starts a machine that HAProxy has been checking, and waits until ssh reaches it despite those failed lookups."""
+        self.network.boot(host)
+        self.operator.run(f"timeout 60 sh -c 'until ssh admin@{host} true; do sleep 0.5; done'")
+
     def type(self, command: str) -> str:
         """Runs a command in the operator's shell."""
         print(f"$ {command}")
@@ -235,10 +248,10 @@ class Drill:
         os.chdir(self.network.folder)
         Path("cluster").symlink_to(self.folder)
         balancer = blocks("Connect your applications", "haproxy")[0][1]
-        (self.home / "balancer.cfg").write_text(balancer + LATER_SERVERS + WORST_CASE)
+        (self.home / "balancer.cfg").write_text(balancer + LATER_SERVERS + WORST_CASE + STATISTICS)
         self.operator.run("sudo install -m 644 cluster/ca.pem /etc/haproxy/; sudo haproxy -D -n 500 -f balancer.cfg")
         # HAProxy takes a server for healthy until its first check has failed.
-        time.sleep(3)
+        wait_until("HAProxy misses the later machines", lambda: servers_down() == {"node-4", "node-5"}, timeout=60)
         self.follow("Connect your applications")
         self.client = self.python["client"]
         self.load = Load(self.log_in(self.python["token"]), self.folder)
@@ -280,7 +293,7 @@ class Drill:
         self.network.destroy(LOST)
 
     def replace(self) -> None:
-        self.network.boot(SUCCESSOR)
+        self.boot_later(SUCCESSOR)
         self.follow("Replace a machine")
         self.check_machines(1, 2, 4)
 
@@ -297,7 +310,7 @@ class Drill:
         assert self.processes("holdfast holdfast-etcd") == processes, "a service has restarted"
 
     def add(self) -> None:
-        self.network.boot(EXTRA)
+        self.boot_later(EXTRA)
         self.follow("Add a machine")
         self.check_machines(1, 2, 4, 5)
         self.follow("Scale it")

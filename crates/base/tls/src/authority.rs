@@ -78,7 +78,7 @@ impl Authority {
     /// Reads `NAME.pem` and `NAME.key` in `dir`.
     ///
     /// # Errors
-    /// One of the files is missing or damaged.
+    /// The authority's certificate or key is missing or damaged.
     pub fn open(dir: &Path, name: &str) -> Result<Self, IssueError> {
         let (cert_file, key_file) = files(dir, name);
         let read = |file: &Path| fs::read_to_string(file).map_err(about(file));

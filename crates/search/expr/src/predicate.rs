@@ -408,7 +408,7 @@ impl ArithOp {
 pub enum ContainsMode {
     /// The one listed value.
     One,
-    /// All of the listed values.
+    /// The array must contain every listed value.
     All,
     /// At least one of the listed values.
     Any,
