@@ -8,6 +8,7 @@ proxies of one cluster; then the clients of most tests send each call to the nex
 
 from __future__ import annotations
 
+import gc
 import itertools
 import logging
 import os
@@ -36,6 +37,9 @@ pytest.register_assert_rewrite(*{file.stem for file in PROJECT.glob("tests/e2e/s
 # Many tests provoke refusals, and the client would log each with a traceback.
 logging.getLogger("pymilvus").setLevel(logging.CRITICAL + 1)
 
+# Tests build long lists of rows. By default, Python would look for cycles after every 700 new objects.
+gc.set_threshold(10_000)
+
 
 def pytest_collection_modifyitems(items):
     """Puts files with slow tests first, because a long file that begins last would run alone. Skips tests that need
@@ -49,6 +53,11 @@ def pytest_collection_modifyitems(items):
     for item in items:
         if item.get_closest_marker("process"):
             item.add_marker(skip)
+
+
+def pytest_collection_finish() -> None:
+    """Hides the imported libraries and the collected tests from the garbage collector, because they stay anyway."""
+    gc.freeze()
 
 
 @pytest.hookimpl(wrapper=True)

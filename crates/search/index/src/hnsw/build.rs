@@ -263,5 +263,15 @@ impl HnswBuild<'_> {
 
 #[cfg(test)]
 mod near_duplicate_tests;
+
 #[cfg(test)]
-mod tests;
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_graph_can_be_built_for_the_largest_parameters_of_milvus() {
+        let largest = HnswParams::nearest(2_048, i32::MAX.unsigned_abs());
+        largest.check().unwrap();
+        assert_eq!((largest.m, largest.ef_construction), (255, 65_536));
+    }
+}

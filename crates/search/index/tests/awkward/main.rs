@@ -1,7 +1,8 @@
 //! Recall on awkward distributions, for all metrics and both layouts: never more than 0.02 below that of
 //! `hnsw_rs` at the same `ef`, and complete with a large one. The IVF index is nearly complete with
-//! its defaults, and complete with all lists.
+//! its defaults, and complete with all lists. [`builder`] tests the graph builder on clustered rows.
 
+mod builder;
 mod distributions;
 mod reference;
 

@@ -1,11 +1,12 @@
 //! Tests of the builder. `hnsw_rs` is the reference for the quality of graphs.
 
 use bytes::Bytes;
+use holdfast_index::{
+    AllowedRows, BuildError, Cancel, Cancelled, DistanceRange, GraphBuilder, HnswBuild, HnswIndex,
+    HnswParams, MergedIndex, QueryVector, VectorData, flat_search,
+};
 use holdfast_types::Metric;
 use rand::{Rng, SeedableRng, rngs::StdRng};
-
-use super::*;
-use crate::{AllowedRows, Cancelled, DistanceRange, HnswIndex, QueryVector, flat_search};
 
 const PARAMS: HnswParams = HnswParams {
     m: 16,
@@ -44,15 +45,19 @@ fn build(
         builder,
         ..HnswBuild::new(metric, params)
     };
-    let run = || build.run(&rows, None, &Cancel::new()).unwrap();
-    let bytes = pool.unwrap().install(run);
+    let run = || {
+        build
+            .run(&rows, None, &Cancel::new())
+            .expect("valid parameters")
+    };
+    let bytes = pool.expect("a thread pool").install(run);
     assert_eq!(build.progress.rows(), data.len() / DIM);
     bytes
 }
 
 /// Recall@10 with beam width `ef` for 200 queries from the same clusters.
 fn recall(file: Vec<u8>, data: &[f32], metric: Metric, ef: usize) -> f64 {
-    let index = HnswIndex::open(Bytes::from(file)).unwrap();
+    let index = HnswIndex::open(Bytes::from(file)).expect("a valid file");
     let rows = VectorData::F32 { dim: DIM, data };
     let all = DistanceRange::ALL;
     let cancel = Cancel::new();
@@ -63,12 +68,12 @@ fn recall(file: Vec<u8>, data: &[f32], metric: Metric, ef: usize) -> f64 {
         let near = data[near..near + DIM].iter();
         let query = near.map(|x| x + rng.random_range(-0.3..0.3_f32)).collect();
         let query = QueryVector::F32(query);
-        let exact =
-            flat_search(&rows, &query, metric, AllowedRows::All, 10, &all, &cancel).unwrap();
+        let exact = flat_search(&rows, &query, metric, AllowedRows::All, 10, &all, &cancel)
+            .expect("no cancel");
         let got = index.search(&rows, &query, 10, ef, AllowedRows::All, &all, &cancel);
         let far = exact[9].distance;
         found += got
-            .unwrap()
+            .expect("no cancel")
             .iter()
             .filter(|hit| hit.distance <= far)
             .count();
@@ -171,7 +176,10 @@ fn merge(data: &[f32], metric: Metric, parts: usize, gone: f64) -> (Vec<f32>, Ve
             all.extend(row.iter().filter(|_| left));
         }
         let file = build(GraphBuilder::Holdfast, 1, part, metric, PARAMS);
-        files.push((HnswIndex::open(Bytes::from(file)).unwrap(), rows));
+        files.push((
+            HnswIndex::open(Bytes::from(file)).expect("a valid file"),
+            rows,
+        ));
     }
     let merged: Vec<MergedIndex<'_>> = files
         .iter()
@@ -188,7 +196,9 @@ fn merge(data: &[f32], metric: Metric, parts: usize, gone: f64) -> (Vec<f32>, Ve
         dim: DIM,
         data: &all,
     };
-    let file = build.run(&rows, None, &Cancel::new()).unwrap();
+    let file = build
+        .run(&rows, None, &Cancel::new())
+        .expect("valid parameters");
     (all, file)
 }
 
@@ -208,11 +218,4 @@ fn merged_graphs_are_as_good_as_new_ones() {
             );
         }
     }
-}
-
-#[test]
-fn a_graph_can_be_built_for_the_largest_parameters_of_milvus() {
-    let largest = HnswParams::nearest(2_048, i32::MAX.unsigned_abs());
-    largest.check().unwrap();
-    assert_eq!((largest.m, largest.ef_construction), (255, 65_536));
 }
