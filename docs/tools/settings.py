@@ -81,6 +81,8 @@ COMMON = {
 #: Keys without a default, each with an example.
 EXAMPLES = {
     "auth.root_password": "secret",
+    "coordinator.erase_after": "1day",
+    "coordinator.erase_few_after": "30days",
     "etcd.username": "holdfast",
     "etcd.password": "secret",
     "etcd.tls.ca_file": "/etc/holdfast/etcd-ca.pem",

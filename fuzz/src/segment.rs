@@ -3,14 +3,16 @@
 use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
-use holdfast_index::{Cancel, DistanceRange, HnswLayout, HnswParams, QueryVector, ScalarIndexKind};
+use holdfast_index::{
+    Cancel, Centroids, DistanceRange, HnswLayout, HnswParams, QueryVector, ScalarIndexKind,
+};
 use holdfast_segment::{
     GrowingSegment, IndexBuild, IndexFile, KeySet, QuerySpec, RangedFiles, SealedSegment,
-    SearchParams, SearchSpec, SegmentFile, SegmentStats, build_index,
+    SearchParams, SearchSpec, SegmentCentroids, SegmentFile, SegmentStats, build_index,
 };
 use holdfast_types::{
-    CollectionSchema, DataType, FieldId, FileRole, IndexId, Lsn, Metric, PartitionId, Pk, PkList,
-    RowIdx, SegmentId, Timestamp,
+    CollectionSchema, DataType, FieldId, FileRole, IndexId, Lsn, Metric, Namespace, PartitionId,
+    Pk, PkList, RowIdx, SegmentId, Timestamp,
 };
 
 use crate::{checksums, edits, ranged, sample};
@@ -114,7 +116,9 @@ fn open_by_ranges(valid: &Valid, files: &[SegmentFile]) -> Option<SealedSegment>
         match file.role {
             FileRole::Columns => columns = Some(ranged::file(&file.bytes)),
             FileRole::Vector(field) => vectors.push((field, ranged::file(&file.bytes))),
-            FileRole::Keys | FileRole::Deletes => whole.push(file.clone()),
+            FileRole::Keys | FileRole::Deletes | FileRole::Namespaces | FileRole::Centroids => {
+                whole.push(file.clone());
+            }
         }
     }
     let ranged = RangedFiles {
@@ -154,6 +158,7 @@ fn read_everything(segment: &SealedSegment) {
                 after: None,
                 at,
                 ttl_before: None,
+                one_per_namespace: false,
             };
             drop(segment.query(&spec, cancel));
             drop(segment.count(&spec, cancel));
@@ -204,7 +209,9 @@ fn open_with(input: &[u8], part: impl Fn(&Valid, u8) -> usize) {
     if let Some(file) = files.get_mut(part) {
         let repair = match file.role {
             FileRole::Columns | FileRole::Vector(_) => checksums::arrow,
-            FileRole::Keys | FileRole::Deletes => checksums::frame,
+            FileRole::Keys | FileRole::Deletes | FileRole::Namespaces | FileRole::Centroids => {
+                checksums::frame
+            }
         };
         file.bytes = edits::file(&file.bytes, input, repair).into();
         if !matches!(file.role, FileRole::Keys | FileRole::Deletes)
@@ -239,6 +246,63 @@ pub fn columns(input: &[u8]) {
 /// The file of deletes.
 pub fn deletes(input: &[u8]) {
     open_with(input, with_role(FileRole::Deletes));
+}
+
+/// A frame without its checksums, whose payload consists of these two parts.
+fn frame(magic: [u8; 8], rows: u64, first: &[u32], second: &[u8]) -> Vec<u8> {
+    let first_bytes = size_of_val(first) as u64;
+    let header = [
+        1,
+        rows,
+        0,
+        first_bytes + second.len() as u64,
+        first_bytes,
+        0,
+        0,
+    ];
+    let mut file = magic.to_vec();
+    file.extend(header.iter().flat_map(|number| number.to_le_bytes()));
+    file.extend(first.iter().flat_map(|number| number.to_le_bytes()));
+    file.extend(second);
+    file.extend([0; 8]);
+    file
+}
+
+/// The file of centroids, and that of namespaces in a segment that is read by ranges.
+pub fn placement(input: &[u8]) {
+    let edited = |mut file: Vec<u8>| {
+        checksums::frame(&mut file);
+        Bytes::from(edits::file(&file, input, checksums::frame))
+    };
+    let centroids = SegmentCentroids::read(
+        "centroids",
+        &edited(frame(*b"HFCENT\r\n", 2, &[100, 0, 4], &[0; 32])),
+    );
+    let mut namespaces =
+        ["a", "b", "c"].map(|name| Namespace::new(name).expect("the name is valid"));
+    namespaces.sort();
+    let names: String = namespaces.iter().map(Namespace::name).collect();
+    let valid = &VALID[0];
+    let ends = [3, 1, 40, 2, valid.stats.rows as u32, 3];
+    let mut files = valid.files.clone();
+    files[with_role(FileRole::Keys)(valid, 0)] = SegmentFile {
+        role: FileRole::Namespaces,
+        name: "namespaces".to_owned(),
+        bytes: edited(frame(*b"HFNAMS\r\n", 3, &ends, names.as_bytes())),
+    };
+    let segment = open_by_ranges(valid, &files).map(Arc::new);
+    if let Ok(file) = centroids {
+        drop(Centroids::distances(
+            &[&file.centroids],
+            &QueryVector::F32(vec![1.0; 4]),
+            file.metric,
+        ));
+    }
+    for namespace in &namespaces {
+        if let Some(Ok(Some(slice))) = segment.as_ref().map(|it| it.in_namespace(namespace, None)) {
+            read_everything(&slice);
+        }
+    }
 }
 
 /// The file of keys, on its own as a flush reads it, and in its segment.

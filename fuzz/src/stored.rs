@@ -20,7 +20,7 @@ use holdfast_storage::{
 };
 use holdfast_types::{
     ChannelId, CollectionId, Epoch, FieldId, FileRole, IndexId, Lsn, ManifestVersion, PartitionId,
-    Pk, PkList, SegmentId, ShardId, Timestamp,
+    Pk, PkList, Sector, SegmentId, ShardId, Timestamp,
 };
 use prost::Message;
 
@@ -84,6 +84,8 @@ static MANIFEST: LazyLock<Vec<u8>> = LazyLock::new(|| {
             mixed: Vec::new(),
             created: Timestamp(300),
             retired_at: None,
+            sector: Sector::ROOT,
+            first_delete: None,
         }],
         parked: Vec::new(),
         delete_logs: vec![DeleteLogEntry {

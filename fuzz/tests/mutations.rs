@@ -250,6 +250,7 @@ targets! {
     journal_open: Form::Edits { head: 1 };
     segment_columns: Form::Edits { head: 1 };
     segment_keys: Form::Edits { head: 1 };
+    segment_placement: Form::Edits { head: 0 };
     segment_deletes: Form::Edits { head: 1 };
     sealed_open: Form::Edits { head: 1 };
     index_hnsw: Form::Edits { head: 1 };

@@ -15,8 +15,8 @@ use holdfast_admin::text::backups as backup_text;
 use holdfast_backup::Progress;
 use holdfast_recovery::backups as local;
 use holdfast_types::backup::{
-    BackupName, BackupProgress, BackupReport, BackupScope, BackupTask, Branch, Restore, RestoreAt,
-    RestoreRows, UndoDelete,
+    BackupName, BackupProgress, BackupReport, BackupScope, BackupTask, Branch, EarlierState,
+    Restore, RestoreAt, RestoreNamespace, RestoreRows, UndoDelete,
 };
 
 use crate::{
@@ -104,6 +104,7 @@ pub(crate) async fn restore(
         }
         RestoreCommand::Rows {
             collection,
+            namespace,
             undo_delete: Some(id),
             dry_run,
             ..
@@ -112,6 +113,7 @@ pub(crate) async fn restore(
             BackupTask::UndoDelete(UndoDelete {
                 database,
                 collection,
+                namespace,
                 id,
                 is_dry_run: dry_run,
                 bytes_per_second: None,
@@ -120,6 +122,7 @@ pub(crate) async fn restore(
         RestoreCommand::Rows {
             undo_delete: None,
             collection,
+            namespace,
             filter,
             at,
             dry_run,
@@ -129,8 +132,29 @@ pub(crate) async fn restore(
             BackupTask::RestoreRows(RestoreRows {
                 database,
                 collection,
+                namespace,
                 filter,
                 at,
+                is_dry_run: dry_run,
+                bytes_per_second: None,
+            })
+        }
+        RestoreCommand::Namespace {
+            collection,
+            namespace,
+            from,
+            at,
+            dry_run,
+        } => {
+            let (database, collection) = one_collection(collection)?;
+            let from = from
+                .map(EarlierState::Backup)
+                .or(at.map(EarlierState::Moment));
+            BackupTask::RestoreNamespace(RestoreNamespace {
+                database,
+                collection,
+                namespace,
+                from: from.context("a restore takes either --from or --at")?,
                 is_dry_run: dry_run,
                 bytes_per_second: None,
             })

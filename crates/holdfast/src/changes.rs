@@ -35,6 +35,9 @@ pub(crate) struct ChangesFlags {
     /// The collection. It need not be loaded.
     #[arg(value_name = "[DATABASE.]COLLECTION")]
     collection: String,
+    /// Leave out the inserts and deletes of all other namespaces.
+    #[arg(long, value_name = "NAME")]
+    namespace: Option<String>,
     /// Begin after this moment, such as 2027-01-05T10:31:07.250Z or '10 minutes ago'. Without this or
     /// a cursor, now.
     #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with = "cursor")]
@@ -64,6 +67,7 @@ pub(crate) async fn run(server: &RemoteFlags, flags: ChangesFlags) -> anyhow::Re
         from: cursor.or(flags.since.map(|ts| From::SinceMs(ts.unix_ms()))),
         wait_ms: if flags.follow { WAIT_MS } else { 0 },
         bytes_max: flags.batch_bytes,
+        namespace: flags.namespace,
     };
     let client = server.connect().await?;
     let mut answered = None::<Instant>;
@@ -141,6 +145,9 @@ fn print_change(out: &mut impl Write, change: &Change) -> io::Result<()> {
     }
     if !change.partition.is_empty() {
         write!(out, r#","partition":{}"#, json!(change.partition))?;
+    }
+    if let Some(namespace) = &change.namespace {
+        write!(out, r#","namespace":{}"#, json!(namespace))?;
     }
     match &change.key {
         Some(Key::IntKey(key)) => write!(out, r#","key":{key}"#)?,

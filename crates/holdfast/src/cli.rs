@@ -15,8 +15,7 @@ use clap::{
 };
 use holdfast_settings::Sources;
 
-use crate::VERSION;
-use crate::ctl::Expected;
+use crate::{VERSION, ctl::Expected};
 
 pub(crate) use backups::{
     BackupCommand, BootstrapFlags, BranchFlags, CreateFlags, HistoryFlags, LocalFlags, RemoteFlags,
@@ -76,6 +75,13 @@ pub(crate) enum Command {
     Query {
         #[command(flatten)]
         query: crate::rows::QueryFlags,
+        #[command(flatten)]
+        server: RemoteFlags,
+    },
+    /// List the namespaces of a collection.
+    Namespaces {
+        #[command(flatten)]
+        list: crate::rows::NamespacesFlags,
         #[command(flatten)]
         server: RemoteFlags,
     },
@@ -252,6 +258,8 @@ pub(crate) enum StoreCommand {
     Trim(crate::trim::TrimFlags),
     /// Give up all history of a collection, dropped or not, and free its bytes.
     Purge(crate::trim::PurgeFlags),
+    /// Erase the deleted rows of a collection now, and give up its history. Exits with 1 unless that is done.
+    Erase(crate::trim::EraseFlags),
 }
 
 /// Selects the object store.

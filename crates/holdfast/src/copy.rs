@@ -26,6 +26,10 @@ pub(crate) struct CopyFlags {
     /// Give a text field this analyzer instead of its own. Can be given several times.
     #[arg(long, value_name = "COLLECTION.FIELD=JSON", value_parser = crate::import::parse_setting)]
     analyzer: Vec<(String, String)>,
+    /// Give the copy a namespace for each value of this field, such as a partition key. Can be given
+    /// once for each collection.
+    #[arg(long, value_name = "COLLECTION.FIELD")]
+    namespaces_from: Vec<String>,
     /// Load collections that are not loaded in the source, one at a time, and release them again.
     #[arg(long)]
     load: bool,
@@ -69,6 +73,7 @@ pub(crate) async fn run(
         collections: flags.collection,
         skipped_fields: flags.skip_field,
         analyzers: flags.analyzer,
+        namespace_fields: flags.namespaces_from,
         load: flags.load,
         update: flags.update,
     };

@@ -4,8 +4,10 @@ use std::{path::PathBuf, time::Instant};
 
 use anyhow::{anyhow, ensure};
 use clap::Args;
-use holdfast_admin::export::{self, Export, Exported, Format, Progress};
-use holdfast_admin::text::backups::rows_progress;
+use holdfast_admin::{
+    export::{self, Export, Exported, Format, Progress},
+    text::backups::rows_progress,
+};
 use holdfast_meta::DEFAULT_DATABASE;
 use holdfast_types::Timestamp;
 use tonic::Status;
@@ -36,6 +38,9 @@ pub(crate) struct ExportFlags {
     /// Export only this partition. Can be given several times.
     #[arg(long, value_name = "NAME")]
     partition: Vec<String>,
+    /// Export only this namespace. Without this, the column $namespace names that of each row.
+    #[arg(long, value_name = "NAME", conflicts_with = "partition")]
+    namespace: Option<String>,
     /// Replace the file if it exists.
     #[arg(long)]
     overwrite: bool,
@@ -55,6 +60,7 @@ pub(crate) async fn run(
         at: flags.at,
         filter: flags.filter.unwrap_or_default(),
         partitions: flags.partition,
+        namespace: flags.namespace,
         to: flags.to,
         format: flags.format.as_deref().and_then(Format::of_extension),
         overwrite: flags.overwrite,

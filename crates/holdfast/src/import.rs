@@ -6,8 +6,7 @@ use anyhow::Context;
 use clap::Args;
 use holdfast_admin::text::Table;
 use holdfast_client::server::Server;
-use holdfast_import::Conversions;
-use holdfast_import::{Event, Options, Plan, Report, Stage, collection_name};
+use holdfast_import::{Conversions, Event, Options, Plan, Report, Stage, collection_name};
 use holdfast_meta::DEFAULT_DATABASE;
 use holdfast_runtime::MemoryBudget;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -33,6 +32,9 @@ pub(crate) struct ImportFlags {
     /// The partition, which is created unless it exists.
     #[arg(long, value_name = "NAME")]
     partition: Option<String>,
+    /// The namespace of all rows. Without this, a column $namespace may name that of each row.
+    #[arg(long, value_name = "NAME")]
+    namespace: Option<String>,
     /// Only show the schema and check the rows.
     #[arg(long)]
     dry_run: bool,
@@ -131,6 +133,7 @@ fn import(server: &Server, flags: ImportFlags, as_json: bool) -> anyhow::Result<
         database: database.map(str::to_owned),
         collection: Some(collection.to_owned()),
         partition: flags.partition,
+        namespace: flags.namespace,
         dry_run: flags.dry_run,
         replace: flags.replace,
         key: flags.key,

@@ -74,6 +74,9 @@ fn run(host: &dyn Host, cli: cli::Cli) -> anyhow::Result<()> {
         cli::Command::Store {
             command: cli::StoreCommand::Purge(flags),
         } => print(&runtime(None)?.block_on(trim::purge(&flags))?),
+        cli::Command::Store {
+            command: cli::StoreCommand::Erase(flags),
+        } => print(&runtime(None)?.block_on(trim::erase(&flags))?),
         cli::Command::Backup { server, command } => answer(backups::backup(host, &server, command)),
         cli::Command::Restore { server, command } => {
             answer(backups::restore(host, &server, command))
@@ -88,6 +91,9 @@ fn run(host: &dyn Host, cli: cli::Cli) -> anyhow::Result<()> {
         }
         cli::Command::Query { server, query } => {
             print(&runtime(Some(1))?.block_on(rows::query(&server, &query))?)
+        }
+        cli::Command::Namespaces { server, list } => {
+            print(&runtime(Some(1))?.block_on(rows::namespaces(&server, &list))?)
         }
         cli::Command::Drop { server, collection } => {
             print(&runtime(Some(1))?.block_on(rows::drop_collection(&server, &collection))?)
@@ -126,7 +132,7 @@ fn run(host: &dyn Host, cli: cli::Cli) -> anyhow::Result<()> {
             };
             let client = http::HttpClient::new(&tls)?
                 .authorized_by(ctl::authorization(token_file.as_deref())?);
-            print(&runtime(Some(1))?.block_on(http::check_with(&client, http_address, restart))?)
+            print(&runtime(Some(1))?.block_on(http::check(&client, http_address, restart))?)
         }
         cli::Command::Certs {
             command: cli::CertsCommand::Dev(flags),

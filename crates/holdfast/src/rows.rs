@@ -1,10 +1,12 @@
-//! `holdfast search`, `query` and `drop`.
+//! `holdfast search`, `query`, `namespaces` and `drop`.
 
 use std::io::Write;
 
 use clap::Args;
-use holdfast_admin::rows::{self, Row, Selection};
-use holdfast_admin::text::Table;
+use holdfast_admin::{
+    rows::{self, Row, Selection},
+    text::Table,
+};
 use holdfast_client::server::{Collection, Server};
 use holdfast_meta::DEFAULT_DATABASE;
 use serde_json::{Value, json};
@@ -19,6 +21,9 @@ struct RowFlags {
     /// The collection. COLLECTION@TIME reads its past.
     #[arg(value_name = "[DATABASE.]COLLECTION")]
     collection: String,
+    /// The namespace, if the collection has namespaces.
+    #[arg(long, value_name = "NAME")]
+    namespace: Option<String>,
     /// Only rows that match, such as 'year > 1900'.
     #[arg(long, value_name = "EXPRESSION")]
     filter: Option<String>,
@@ -54,20 +59,35 @@ pub(crate) struct QueryFlags {
     count: bool,
 }
 
-impl RowFlags {
-    async fn connect(&self, remote: &RemoteFlags) -> anyhow::Result<(Server, &str)> {
-        // Split off `@TIME` first, because a time may contain a dot too.
-        let (database, _) = split_collection(self.collection.split('@').next().unwrap_or_default());
-        let name = &self.collection[database.map_or(0, |it| it.len() + 1)..];
-        let server = Server::connect(&remote.login.at(&remote.server)).await?;
-        Ok((
-            server.in_database(database.unwrap_or(DEFAULT_DATABASE)),
-            name,
-        ))
-    }
+#[derive(Debug, Args)]
+pub(crate) struct NamespacesFlags {
+    /// The collection. COLLECTION@TIME reads its past.
+    #[arg(value_name = "[DATABASE.]COLLECTION")]
+    collection: String,
+    /// Only the names that begin with this.
+    #[arg(long, value_name = "TEXT")]
+    prefix: Option<String>,
+}
 
+/// Connects to the database of a collection. Also returns the collection's name there.
+async fn connect<'c>(
+    remote: &RemoteFlags,
+    collection: &'c str,
+) -> anyhow::Result<(Server, &'c str)> {
+    // Split off `@TIME` first, because a time may contain a dot too.
+    let (database, _) = split_collection(collection.split('@').next().unwrap_or_default());
+    let name = &collection[database.map_or(0, |it| it.len() + 1)..];
+    let server = Server::connect(&remote.login.at(&remote.server)).await?;
+    Ok((
+        server.in_database(database.unwrap_or(DEFAULT_DATABASE)),
+        name,
+    ))
+}
+
+impl RowFlags {
     fn selection(&self, limit: u64) -> Selection {
         Selection {
+            namespace: self.namespace.clone(),
             filter: self.filter.clone().unwrap_or_default(),
             fields: self.fields.clone(),
             limit,
@@ -111,7 +131,7 @@ impl RowFlags {
 }
 
 pub(crate) async fn search(remote: &RemoteFlags, flags: &SearchFlags) -> anyhow::Result<String> {
-    let (server, name) = flags.rows.connect(remote).await?;
+    let (server, name) = connect(remote, &flags.rows.collection).await?;
     let at = Collection {
         server: &server,
         name,
@@ -126,14 +146,14 @@ pub(crate) async fn search(remote: &RemoteFlags, flags: &SearchFlags) -> anyhow:
 }
 
 pub(crate) async fn query(remote: &RemoteFlags, flags: &QueryFlags) -> anyhow::Result<String> {
-    let (server, name) = flags.rows.connect(remote).await?;
+    let (server, name) = connect(remote, &flags.rows.collection).await?;
     let at = Collection {
         server: &server,
         name,
     };
     let selection = flags.rows.selection(flags.limit);
     if flags.count {
-        return Ok(format!("{}\n", rows::count(at, &selection.filter).await?));
+        return Ok(format!("{}\n", rows::count(at, &selection).await?));
     }
     let (rows, total) = Box::pin(rows::query(at, &selection)).await?;
     let more = match rows.len() as u64 {
@@ -150,6 +170,23 @@ pub(crate) async fn query(remote: &RemoteFlags, flags: &QueryFlags) -> anyhow::R
         .rows
         .table(&Vec::from_iter(rows.into_iter().map(|it| (None, it))))
         + &more)
+}
+
+pub(crate) async fn namespaces(
+    remote: &RemoteFlags,
+    flags: &NamespacesFlags,
+) -> anyhow::Result<String> {
+    let (server, name) = connect(remote, &flags.collection).await?;
+    let at = Collection {
+        server: &server,
+        name,
+    };
+    let prefix = flags.prefix.as_deref().unwrap_or_default();
+    let names = holdfast_client::namespaces::list(at, prefix).await?;
+    if remote.json {
+        return Ok(serde_json::to_string_pretty(&names)? + "\n");
+    }
+    Ok(names.into_iter().map(|name| name + "\n").collect())
 }
 
 pub(crate) async fn drop_collection(

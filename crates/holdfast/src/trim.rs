@@ -1,11 +1,15 @@
-//! `holdfast store trim` and `holdfast store purge`: give up history to free its bytes.
+//! `holdfast store trim`, `purge` and `erase`: give up history to free its bytes.
 
 use std::time::Duration;
 
 use bytesize::ByteSize;
 use clap::Args;
 use holdfast_meta::DEFAULT_DATABASE;
-use holdfast_proto::admin::{CollectionName, Trim, method::BACKUPS_TRIM_HISTORY, trim::What};
+use holdfast_proto::admin::{
+    CollectionName, Erase, Trim,
+    method::{BACKUPS_ERASE_ROWS, BACKUPS_TRIM_HISTORY},
+    trim::What,
+};
 use holdfast_types::Timestamp;
 use humantime_serde::re::humantime::parse_duration;
 use serde_json::json;
@@ -35,6 +39,19 @@ pub(crate) struct PurgeFlags {
     server: RemoteFlags,
 }
 
+/// Whose deleted rows go.
+#[derive(Debug, Args)]
+pub(crate) struct EraseFlags {
+    /// The collection.
+    #[arg(value_name = "[DATABASE.]COLLECTION")]
+    collection: String,
+    /// Only rewrite the segments. The old ones stay until they leave the recovery window.
+    #[arg(long)]
+    keep_history: bool,
+    #[command(flatten)]
+    server: RemoteFlags,
+}
+
 /// Runs `holdfast store trim`. Returns its output.
 pub(crate) async fn trim(flags: &TrimFlags) -> anyhow::Result<String> {
     let ms = u64::try_from(flags.keep.as_millis()).unwrap_or(u64::MAX);
@@ -49,6 +66,34 @@ pub(crate) async fn purge(flags: &PurgeFlags) -> anyhow::Result<String> {
         collection: collection.to_owned(),
     };
     run(&flags.server, What::Purge(name), flags.dropped).await
+}
+
+/// Runs `holdfast store erase`. Returns its output.
+pub(crate) async fn erase(flags: &EraseFlags) -> anyhow::Result<String> {
+    let (database, collection) = split_collection(&flags.collection);
+    let erase = Erase {
+        database: database.unwrap_or(DEFAULT_DATABASE).to_owned(),
+        collection: collection.to_owned(),
+        keep_history: flags.keep_history,
+    };
+    let client = flags.server.connect().await?;
+    let done = client.call(BACKUPS_ERASE_ROWS, erase).await?;
+    let until = Timestamp(done.until).to_utc();
+    if flags.server.json {
+        let report = json!({ "until": until, "segments": done.segments, "rewritten_bytes": done.rewritten_bytes, "freed_bytes": done.freed_bytes });
+        return Ok(format!("{report:#}\n"));
+    }
+    let place = if flags.keep_history {
+        "segments, but not from the history"
+    } else {
+        "segments and the history"
+    };
+    Ok(format!(
+        "the rows deleted before {until} are erased from the {place}; segments rewritten: {} ({})\n\
+         logs, caches, backups, branches, the second bucket and other sites may still have copies\n",
+        done.segments,
+        ByteSize(done.rewritten_bytes)
+    ))
 }
 
 async fn run(flags: &RemoteFlags, what: What, only_dropped: bool) -> anyhow::Result<String> {

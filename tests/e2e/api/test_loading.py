@@ -41,7 +41,7 @@ def test_a_collection_without_warmup_is_opened_by_a_read_or_by_prewarm(client, s
     for fields, reason in (
         ({"ttl_seconds": -1}, "ttl_seconds"),
         ({"load_fields": ["nowhere"]}, "nowhere"),
-        ({"namespace": "a"}, "not built"),
+        ({"namespace": "a"}, "has no namespaces"),
     ):
         assert reason in stub.Prewarm(milvus_pb2.PrewarmRequest(collection_name=simple, **fields)).status.reason
 

@@ -5,6 +5,7 @@ import re
 import time
 
 import pytest
+import tenant_notes
 from backups import moment
 from pymilvus import DataType
 from regions import FORGETFUL, TIMEOUT, run_regions
@@ -221,3 +222,31 @@ def test_rows_and_deletes_come_back_although_no_site_has_the_records_any_more(st
         assert rows(west) == {0: "lost", 1: "new", 3: "new", 5: "both", 10: "lost", 20: "new"}
         delete(west, [10])
         assert apply(west)[0] == 0 and 10 not in rows(west)
+
+
+def test_rows_come_back_to_their_namespaces(start_regions):
+    with start_regions({}) as regions:
+        east, west = regions.sites
+        old = east.client()
+        tenant_notes.create(old, "notes")
+        for tenant in ("a", "b"):
+            tenant_notes.put(old, "notes", tenant, [1, 2], "shared")
+        old.flush("notes")
+        regions.add_standby()
+        west.kill9()
+        tenant_notes.create(old, "drafts")
+        for name, tenant in [("notes", "a"), ("notes", "b"), ("drafts", "a")]:
+            tenant_notes.put(old, name, tenant, [1], "lost")
+        old.delete("notes", [2], partition_name="a")
+        fail_over(east, west)
+        new = west.client()
+        tenant_notes.put(new, "notes", "b", [1], "newer")
+        east.start(TIMEOUT).wait_for("standby")
+
+        code, reports = apply(west)
+        assert code == 0, reports
+        assert "$key" not in str(reports)
+        new.load_collection("drafts")
+        assert tenant_notes.contents(new, "notes") == {"a": {1: "lost"}, "b": {1: "newer", 2: "shared"}}
+        assert tenant_notes.contents(new, "drafts") == {"a": {1: "lost"}}
+        west.region("verify")

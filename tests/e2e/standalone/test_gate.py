@@ -156,6 +156,7 @@ WAYS = {
     "RestoreAt": (COLLECTION_IN, "restore collection {db}.c --at {then}"),
     "RestoreDropped": (COLLECTION_IN, "restore dropped {db}.gone"),
     "RestoreRows": (ROWS_IN, "restore rows {db}.c --filter id>0 --at {then}"),
+    "RestoreNamespace": (ROWS_IN, "restore namespace {db}.c acme --at {then}"),
     "UndoDelete": (ROWS_IN, "restore rows {db}.c --undo-delete 68ae2c1f5d40000L0"),
     "Undo": ({WRITING, DDL}, "restore undo {db}.c"),
 }

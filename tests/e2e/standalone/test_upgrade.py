@@ -8,6 +8,7 @@ import shutil
 from contextlib import closing
 
 import pytest
+from expect import UNSUPPORTED, refused
 from format_level import finish, status
 from pymilvus import DataType, MilvusClient
 from released import unpack
@@ -70,6 +71,10 @@ def test_released_data_are_at_level_3_until_the_upgrade_is_finished(start_server
         create(client, "new")
         check_version(client, "new", 2)
         assert index_built_for_ivf(client, "new") == "IVF_RABITQ"
+        tenants = client.create_schema(enable_namespace=True).add_field("id", DataType.INT64, is_primary=True)
+        tenants.add_field("v", DataType.FLOAT_VECTOR, dim=2)
+        with refused(UNSUPPORTED, "holdfast upgrade finish"):
+            client.create_collection("tenants", schema=tenants)
     assert archive_version(1) == 1
     before = lose_metadata()
     assert before["level"] == 3 and any("timeline" in feature for feature in before["waiting"])
@@ -85,6 +90,7 @@ def test_released_data_are_at_level_3_until_the_upgrade_is_finished(start_server
     with closing(MilvusClient(server.start().uri)) as client:
         client.load_collection("new")
         assert [row["id"] for row in client.query("new", "id > 0", consistency_level="Strong")] == [1, 2]
+        client.create_collection("tenants", schema=tenants)
 
 
 def test_only_administrators_may_finish_and_the_audit_log_has_it(start_server, tmp_path):

@@ -31,12 +31,12 @@ def insert(
     request = insert_request(collection, range(first_id, first_id + len(vectors)), vectors)
     if texts:
         request.fields_data.add(field_name="t", type=DataType.VARCHAR).scalars.string_data.data.extend(texts)
-    _send(client, request, timeout)
+    send(client, request, timeout)
 
 
 def replace(client: MilvusClient, collection: str, ids, vectors: np.ndarray, timeout: float = 600) -> None:
     """Like `insert`, with any keys. The rows replace those that have them."""
-    _send(client, insert_request(collection, ids, vectors), timeout)
+    send(client, insert_request(collection, ids, vectors), timeout)
 
 
 def insert_lists(client: MilvusClient, collection: str, first_id: int, lists, timeout: float = 600) -> None:
@@ -50,10 +50,11 @@ def insert_lists(client: MilvusClient, collection: str, first_id: int, lists, ti
     column.vector_array.element_type = DataType.FLOAT_VECTOR
     for vectors in lists:
         column.vector_array.data.add(dim=column.dim).float_vector.ParseFromString(_float_array(vectors))
-    _send(client, request, timeout)
+    send(client, request, timeout)
 
 
-def _send(client: MilvusClient, request: milvus_pb2.InsertRequest, timeout: float) -> None:
+def send(client: MilvusClient, request: milvus_pb2.InsertRequest, timeout: float) -> None:
+    """Sends an insert, and tries again while the server has no memory."""
     deadline = time.monotonic() + timeout
     while (status := client._get_connection()._stub.Insert(request, timeout=timeout).status).code:
         if "reason=memory" not in status.reason or time.monotonic() > deadline:

@@ -92,6 +92,21 @@ def changes() -> list[Change]:
         request = milvus_pb2.RestoreRBACMetaRequest(RBAC_meta={"roles": [{"name": "restored"}]})
         assert client._get_connection()._stub.RestoreRBAC(request).code == 0
 
+    def create_namespace(client):
+        schema = client.create_schema(enable_namespace=True).add_field("id", DataType.INT64, is_primary=True)
+        schema.add_field("vector", DataType.FLOAT_VECTOR, dim=2)
+        client.create_collection("tenants", schema=schema, index_params=index(client), **WAIT)
+        request = milvus_pb2.CreateNamespaceRequest(collection_name="tenants", namespace_name="a")
+        assert client._get_connection()._stub.CreateNamespace(request).status.code == 0
+        client.insert("tenants", {"id": 1, "vector": [1, 2]}, namespace="a")
+
+    def drop_namespace(client):
+        request = milvus_pb2.DropNamespaceRequest(collection_name="tenants", namespace_name="a")
+        assert client._get_connection()._stub.DropNamespace(request).status.code == 0
+
+    def namespaces(client):
+        return client.list_partitions("tenants", **WAIT) if client.has_collection("tenants") else []
+
     def is_pinned(_):
         return bool(pins)
 
@@ -157,6 +172,8 @@ def changes() -> list[Change]:
         Change("TruncateCollection", lambda c: c.truncate_collection("c"), content),
         Change("ReleaseCollection", lambda c: c.release_collection("c"), load_state),
         Change("DropIndex", lambda c: c.drop_index("c", "vector"), index_properties),
+        Change("CreateNamespace", create_namespace, namespaces),
+        Change("DropNamespace", drop_namespace, namespaces),
         Change("AddFileResource", lambda c: c.add_file_resource("f", IMPORTED), file_resources),
         Change("RemoveFileResource", lambda c: c.remove_file_resource("f"), file_resources),
         Change("CreateCredential", lambda c: c.create_user("u", "a-password"), client.list_users),

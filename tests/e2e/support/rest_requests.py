@@ -18,6 +18,7 @@ VALUES = {
     "jobID": 1,
     "jobId": "1",
     "name": "group",
+    "namespaceName": "tenant",
     "newCollectionName": "nooks",
     "newPassword": PASSWORD,
     "objectName": "books",

@@ -97,6 +97,10 @@ needs! {
         HasPartitionRequest: HasPartition collection;
         GetPartitionStatisticsRequest: GetStatistics collection;
         ShowPartitionsRequest: ShowPartitions collection_or_id;
+        HasNamespaceRequest: HasPartition collection, (namespace = namespace_name);
+        DescribeNamespaceRequest: GetStatistics collection, (namespace = namespace_name);
+        GetNamespaceStatsRequest: GetStatistics collection, (namespace = namespace_name);
+        ListNamespacesRequest: ShowPartitions collection;
         DescribeIndexRequest: IndexDetail collection;
         GetIndexStatisticsRequest: IndexDetail collection;
         GetIndexStateRequest: IndexDetail collection;
@@ -154,6 +158,8 @@ needs! {
         DropAliasRequest: DropAlias dropped_alias;
         CreatePartitionRequest: CreatePartition collection, (partition = partition_name);
         DropPartitionRequest: DropPartition collection, (partition = partition_name);
+        CreateNamespaceRequest: CreatePartition collection, (namespace = namespace_name);
+        DropNamespaceRequest: DropPartition collection, (namespace = namespace_name);
         CreateIndexRequest: CreateIndex collection, (field = field_name);
         AlterIndexRequest: CreateIndex collection;
         DropIndexRequest: DropIndex collection, (index = index_name);

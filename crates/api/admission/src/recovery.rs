@@ -4,7 +4,7 @@ use holdfast_access::{Place, Principal, Privilege, privilege::ANY};
 use holdfast_meta::CatalogSnapshot;
 use holdfast_types::{
     DatabaseId,
-    backup::{BackupReport, BackupScope, BackupTask},
+    backup::{BackupReport, BackupScope, BackupTask, EarlierState},
 };
 
 /// Whether a user without the role `admin` may follow or cancel a task. To start it, they must also
@@ -30,6 +30,10 @@ pub fn allows_task(catalog: &CatalogSnapshot, who: &Principal, task: &BackupTask
         } => restores(Some(scope), to_database.as_deref()),
         BackupTask::Branch(it) => allows(&it.database) && allows(&it.to_database),
         BackupTask::RestoreRows(it) => allows(&it.database),
+        BackupTask::RestoreNamespace(it) => {
+            allows(&it.database)
+                && !matches!(&it.from, EarlierState::Backup(from) if from.location.contains('/'))
+        }
         BackupTask::UndoDelete(it) => allows(&it.database),
         BackupTask::Undo { database, .. }
         | BackupTask::History { database, .. }

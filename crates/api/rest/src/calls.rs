@@ -60,6 +60,12 @@ calls! {
     HasPartition(HasPartitionRequest) -> milvus::BoolResponse;
     GetPartitionStatistics(GetPartitionStatisticsRequest) -> milvus::GetPartitionStatisticsResponse;
     ShowPartitions(ShowPartitionsRequest) -> milvus::ShowPartitionsResponse;
+    CreateNamespace(CreateNamespaceRequest) -> milvus::CreateNamespaceResponse;
+    DescribeNamespace(DescribeNamespaceRequest) -> milvus::DescribeNamespaceResponse;
+    DropNamespace(DropNamespaceRequest) -> milvus::DropNamespaceResponse;
+    GetNamespaceStats(GetNamespaceStatsRequest) -> milvus::GetNamespaceStatsResponse;
+    HasNamespace(HasNamespaceRequest) -> milvus::HasNamespaceResponse;
+    ListNamespaces(ListNamespacesRequest) -> milvus::ListNamespacesResponse;
     CreateIndex(CreateIndexRequest) -> common::Status;
     AlterIndex(AlterIndexRequest) -> common::Status;
     DescribeIndex(DescribeIndexRequest) -> milvus::DescribeIndexResponse;
@@ -113,25 +119,31 @@ calls! {
 
 answers! {
     BoolResponse,
+    CreateNamespaceResponse,
     DescribeAliasResponse,
     DescribeCollectionResponse,
     DescribeDatabaseResponse,
     DescribeIndexResponse,
+    DescribeNamespaceResponse,
     DescribeResourceGroupResponse,
+    DropNamespaceResponse,
     FlushResponse,
     GetCollectionStatisticsResponse,
     GetCompactionStateResponse,
     GetImportStateResponse,
     GetLoadStateResponse,
     GetLoadingProgressResponse,
+    GetNamespaceStatsResponse,
     GetPartitionStatisticsResponse,
     GetVersionResponse,
+    HasNamespaceResponse,
     ImportResponse,
     ListAliasesResponse,
     ListCredUsersResponse,
     ListDatabasesResponse,
     ListFileResourcesResponse,
     ListImportTasksResponse,
+    ListNamespacesResponse,
     ListPrivilegeGroupsResponse,
     ListResourceGroupsResponse,
     ManualCompactionResponse,

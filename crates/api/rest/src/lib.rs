@@ -34,6 +34,7 @@ mod jobs;
 mod json;
 mod keys;
 mod memory;
+mod namespaces;
 mod openapi;
 mod parser;
 mod partitions;

@@ -10,7 +10,7 @@ use crate::{
     call::Call,
     collections, databases,
     entities::{query, search, write},
-    indexes, jobs, partitions, privilege_groups,
+    indexes, jobs, namespaces, partitions, privilege_groups,
     refusal::Refusal,
     reply::Reply,
     resource_groups, roles, users,
@@ -106,6 +106,13 @@ pub(crate) fn all() -> Vec<Route> {
         route("partitions/load", partitions::load, "Loads partitions"),
         route("partitions/release", partitions::release, "Ends serving partitions"),
         route("partitions/get_stats", partitions::stats, "Returns the number of rows of a partition"),
+
+        route("namespaces/list", namespaces::list, "Lists the namespaces of a collection, page by page"),
+        route("namespaces/has", namespaces::has, "Says whether a namespace has rows"),
+        route("namespaces/describe", namespaces::describe, "Describes a namespace that has rows"),
+        route("namespaces/create", namespaces::create, "Checks the name of a namespace, which begins with its first row"),
+        route("namespaces/drop", namespaces::drop, "Deletes all rows of a namespace"),
+        route("namespaces/get_stats", namespaces::stats, "Returns the number of rows of a namespace"),
 
         route("aliases/list", aliases::list, "Lists the aliases of a database or a collection"),
         route("aliases/describe", aliases::describe, "Says which collection an alias means"),

@@ -175,6 +175,7 @@ pub fn read(
     let Some(source) = group.first() else {
         return Ok(0);
     };
+    let schema = &schema.for_files();
     match Form::of(source.name())? {
         Form::Parquet => parquet::read(source, schema, selection, memory, &mut Sink::Pieces(each)),
         form @ (Form::Json | Form::JsonLines) => {

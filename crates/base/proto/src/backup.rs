@@ -8,8 +8,8 @@ mod report;
 use holdfast_types::{
     CollectionId, Failure, Timestamp,
     backup::{
-        BackupName, BackupScope, BackupTask, Branch, NewBackup, NewSnapshot, Restore, RestoreAt,
-        RestoreRows, RestoreSnapshot, UndoDelete,
+        BackupName, BackupScope, BackupTask, Branch, EarlierState, NewBackup, NewSnapshot, Restore,
+        RestoreAt, RestoreNamespace, RestoreRows, RestoreSnapshot, UndoDelete,
     },
 };
 
@@ -93,6 +93,7 @@ pub fn task_to_wire(task: BackupTask) -> pb::Task {
         BackupTask::RestoreRows(RestoreRows {
             database,
             collection,
+            namespace,
             filter,
             at,
             is_dry_run,
@@ -100,20 +101,24 @@ pub fn task_to_wire(task: BackupTask) -> pb::Task {
         }) => Task::RestoreRows(pb::RestoreRows {
             database,
             collection,
+            namespace,
             filter,
             at: at.0,
             is_dry_run,
             bytes_per_second,
         }),
+        BackupTask::RestoreNamespace(it) => Task::RestoreNamespace(namespace_to_wire(it)),
         BackupTask::UndoDelete(UndoDelete {
             database,
             collection,
+            namespace,
             id,
             is_dry_run,
             bytes_per_second,
         }) => Task::UndoDelete(pb::UndoDelete {
             database,
             collection,
+            namespace,
             id: id.to_string(),
             is_dry_run,
             bytes_per_second,
@@ -249,6 +254,7 @@ pub fn task_from_wire(pb::Task { task }: pb::Task) -> Result<BackupTask, Failure
         Task::RestoreRows(pb::RestoreRows {
             database,
             collection,
+            namespace,
             filter,
             at,
             is_dry_run,
@@ -256,20 +262,24 @@ pub fn task_from_wire(pb::Task { task }: pb::Task) -> Result<BackupTask, Failure
         }) => BackupTask::RestoreRows(RestoreRows {
             database,
             collection,
+            namespace,
             filter,
             at: Timestamp(at),
             is_dry_run,
             bytes_per_second: check_rate(bytes_per_second)?,
         }),
+        Task::RestoreNamespace(it) => BackupTask::RestoreNamespace(namespace_from_wire(it)?),
         Task::UndoDelete(pb::UndoDelete {
             database,
             collection,
+            namespace,
             id,
             is_dry_run,
             bytes_per_second,
         }) => BackupTask::UndoDelete(UndoDelete {
             database,
             collection,
+            namespace,
             id: id
                 .parse()
                 .map_err(|why| Failure::invalid(format!("id: {why}")))?,
@@ -323,6 +333,52 @@ pub fn task_from_wire(pb::Task { task }: pb::Task) -> Result<BackupTask, Failure
             collection,
             deletes_since: Timestamp(deletes_since),
         },
+    })
+}
+
+fn namespace_to_wire(restore: RestoreNamespace) -> pb::RestoreNamespace {
+    let RestoreNamespace {
+        database,
+        collection,
+        namespace,
+        from,
+        is_dry_run,
+        bytes_per_second,
+    } = restore;
+    let from = Some(match from {
+        EarlierState::Moment(at) => pb::restore_namespace::From::At(at.0),
+        EarlierState::Backup(name) => pb::restore_namespace::From::Backup(name_to_wire(name)),
+    });
+    pb::RestoreNamespace {
+        database,
+        collection,
+        namespace,
+        is_dry_run,
+        bytes_per_second,
+        from,
+    }
+}
+
+fn namespace_from_wire(wire: pb::RestoreNamespace) -> Result<RestoreNamespace, Failure> {
+    let pb::RestoreNamespace {
+        database,
+        collection,
+        namespace,
+        is_dry_run,
+        bytes_per_second,
+        from,
+    } = wire;
+    let from = match from.ok_or_else(|| Failure::invalid("it needs at or backup"))? {
+        pb::restore_namespace::From::At(at) => EarlierState::Moment(Timestamp(at)),
+        pb::restore_namespace::From::Backup(name) => EarlierState::Backup(name_from_wire(name)),
+    };
+    Ok(RestoreNamespace {
+        database,
+        collection,
+        namespace,
+        from,
+        is_dry_run,
+        bytes_per_second: check_rate(bytes_per_second)?,
     })
 }
 
@@ -407,6 +463,7 @@ mod tests {
             },
             BackupTask::ListDropped { database: None },
             BackupTask::UndoDelete(UndoDelete {
+                namespace: None,
                 database: "a".to_owned(),
                 collection: "b".to_owned(),
                 id: "7fL2".parse().unwrap(),
@@ -444,10 +501,19 @@ mod tests {
                 to_collection: None,
                 drops_ttl: true,
             }),
+            BackupTask::RestoreNamespace(RestoreNamespace {
+                database: "a".to_owned(),
+                collection: "b".to_owned(),
+                namespace: "acme".to_owned(),
+                from: EarlierState::Moment(Timestamp(7)),
+                is_dry_run: true,
+                bytes_per_second: Some(7),
+            }),
             BackupTask::RestoreRows(RestoreRows {
                 database: "a".to_owned(),
                 collection: "b".to_owned(),
                 filter: "id > 3".to_owned(),
+                namespace: Some("acme".to_owned()),
                 at: Timestamp(7),
                 is_dry_run: true,
                 bytes_per_second: Some(7),

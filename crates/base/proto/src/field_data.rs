@@ -26,13 +26,12 @@ use std::collections::HashSet;
 use arrow_array::{ArrayRef, new_null_array};
 use holdfast_types::{
     CollectionSchema, DataType, Failure, FieldSchema, VectorType, Zone, columns::arrow_type,
-    limits::MAX_MESSAGE_BYTES,
+    limits::MAX_MESSAGE_BYTES, namespace::NAMESPACE_COLUMN,
 };
 
-use crate::milvus::schema::{ScalarField, VectorField, scalar_field, vector_field};
 use crate::milvus::{
     common::MsgBase,
-    schema::{FieldData, field_data::Field},
+    schema::{FieldData, ScalarField, VectorField, field_data::Field, scalar_field, vector_field},
 };
 pub use encoded::{EncodedColumn, nested, struct_field};
 pub use output::{as_texts, from_column, from_column_as};
@@ -103,7 +102,13 @@ pub fn dynamic_to_column(
             data.field_name
         )));
     };
-    let declared = schema.fields.iter().map(FieldSchema::top_name).collect();
+    // An export could not tell a dynamic key from the column of the namespace.
+    let reserved = schema.has_namespaces().then_some(NAMESPACE_COLUMN);
+    let declared = schema
+        .visible_fields()
+        .map(FieldSchema::top_name)
+        .chain(reserved)
+        .collect();
     convert(data, field, rows, &declared, &Zone::UTC)
 }
 

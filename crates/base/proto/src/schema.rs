@@ -72,7 +72,6 @@ pub fn to_domain(schema: &wire::CollectionSchema) -> Result<CollectionSchema, Fa
         ),
         (*do_physical_backfill, "physical backfill"),
         (!file_resource_ids.is_empty(), "file resources"),
-        (*enable_namespace, "namespaces"),
     ] {
         if requested {
             return Err(unsupported("schema", what));
@@ -102,7 +101,7 @@ pub fn to_domain(schema: &wire::CollectionSchema) -> Result<CollectionSchema, Fa
     if *enable_dynamic_field {
         checked.push(FieldSchema::dynamic(FieldId(next)));
     }
-    let schema = CollectionSchema {
+    let mut schema = CollectionSchema {
         description: description.clone(),
         functions: function::to_domain(functions, &checked)?,
         fields: checked,
@@ -111,7 +110,32 @@ pub fn to_domain(schema: &wire::CollectionSchema) -> Result<CollectionSchema, Fa
         version: 0,
     };
     check_fields(&schema)?;
+    if *enable_namespace {
+        add_stored_key(
+            &mut schema,
+            FieldId(next + i64::from(*enable_dynamic_field)),
+        )?;
+    }
     Ok(schema)
+}
+
+/// Gives a checked schema namespaces: a hidden field with this id becomes its primary key.
+fn add_stored_key(schema: &mut CollectionSchema, id: FieldId) -> Result<(), Failure> {
+    let mut fields = schema.fields.iter();
+    if let Some(field) = fields.find(|f| f.is_partition_key || f.is_clustering_key) {
+        return Err(Failure::invalid(format!(
+            "field {}: a collection with namespaces can have no partition key and no clustering key, because its rows are placed by namespace: make it an ordinary field",
+            field.name
+        )));
+    }
+    let stored_key = FieldSchema::stored_key(id, schema.primary());
+    for field in &mut schema.fields {
+        field.is_primary = false;
+    }
+    // The dynamic field stays last.
+    let at = schema.fields.len() - usize::from(schema.enable_dynamic_field);
+    schema.fields.insert(at, stored_key);
+    Ok(())
 }
 
 /// Checks the rules between fields: one primary key, distinct names, at least one vector field.
@@ -164,9 +188,15 @@ fn one_at_most<'a>(
     }
 }
 
-/// The schema as clients see it: without the dynamic field.
+/// The schema as clients see it: without the dynamic field and the stored key.
 #[must_use]
 pub fn to_wire(schema: &CollectionSchema, name: &str) -> wire::CollectionSchema {
+    if schema.has_namespaces() {
+        return wire::CollectionSchema {
+            enable_namespace: true,
+            ..to_wire(&schema.for_clients(), name)
+        };
+    }
     wire::CollectionSchema {
         name: name.to_owned(),
         description: schema.description.clone(),

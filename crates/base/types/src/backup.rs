@@ -127,6 +127,8 @@ pub struct RestoreRows {
     pub database: String,
     /// The collection's name or alias.
     pub collection: String,
+    /// The namespace of the rows, if the collection has namespaces.
+    pub namespace: Option<String>,
     /// Selects the rows to restore, by their values at `at`.
     pub filter: String,
     /// The point in time to restore.
@@ -137,6 +139,32 @@ pub struct RestoreRows {
     pub bytes_per_second: Option<u64>,
 }
 
+/// A request to give one namespace, in place, exactly the rows that it had.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RestoreNamespace {
+    /// The database of the collection.
+    pub database: String,
+    /// The collection's name or alias.
+    pub collection: String,
+    /// The name of the namespace.
+    pub namespace: String,
+    /// The state to restore.
+    pub from: EarlierState,
+    /// Whether the rows are only counted.
+    pub is_dry_run: bool,
+    /// Maximum bytes of rows that are written per second.
+    pub bytes_per_second: Option<u64>,
+}
+
+/// Where the earlier rows of a collection are found.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum EarlierState {
+    /// A moment within the recovery window.
+    Moment(Timestamp),
+    /// A backup.
+    Backup(BackupName),
+}
+
 /// Brings back the rows of one delete.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UndoDelete {
@@ -144,6 +172,8 @@ pub struct UndoDelete {
     pub database: String,
     /// The collection's name or alias.
     pub collection: String,
+    /// The namespace whose rows come back. `None` stands for all rows of the delete.
+    pub namespace: Option<String>,
     /// The delete.
     pub id: DeleteId,
     /// Whether the rows are only counted.
@@ -252,6 +282,8 @@ pub enum BackupTask {
     RestoreAt(RestoreAt),
     /// Restores rows to a moment.
     RestoreRows(RestoreRows),
+    /// Restores one namespace.
+    RestoreNamespace(RestoreNamespace),
     /// Brings back the rows of one delete.
     UndoDelete(UndoDelete),
     /// Lists the dropped collections that can be restored.
@@ -285,6 +317,18 @@ pub enum BackupTask {
         /// The timestamp from which to search for large deletes.
         deletes_since: Timestamp,
     },
+}
+
+impl BackupTask {
+    /// The texts that may quote rows. The job of an encrypted database stores them encrypted.
+    pub fn row_texts(&mut self) -> Vec<&mut String> {
+        match self {
+            Self::RestoreRows(it) => it.namespace.iter_mut().chain([&mut it.filter]).collect(),
+            Self::RestoreNamespace(it) => vec![&mut it.namespace],
+            Self::UndoDelete(it) => it.namespace.iter_mut().collect(),
+            _ => Vec::new(),
+        }
+    }
 }
 
 /// A status request for a task that was started.
@@ -386,6 +430,10 @@ pub struct RestoredRows {
     pub changed: u64,
     /// Rows that have not changed, and are not written.
     pub unchanged: u64,
+    /// Rows that were added since, and are deleted. Only a restore of a namespace does that.
+    pub added: Option<u64>,
+    /// The moment to which a namespace is restored to undo its restore.
+    pub undo_at: Option<Timestamp>,
 }
 
 /// The moments to which a collection can be restored, and what happened between them.

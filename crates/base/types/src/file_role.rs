@@ -15,6 +15,10 @@ pub enum FileRole {
     Keys,
     /// Rows that were deleted before the segment was written, with the timestamps of their deletes.
     Deletes,
+    /// The namespaces of the rows, each with its first row.
+    Namespaces,
+    /// A few vectors that stand for the rows, by which searches choose the near segments.
+    Centroids,
 }
 
 impl fmt::Display for FileRole {
@@ -24,6 +28,8 @@ impl fmt::Display for FileRole {
             Self::Vector(field) => write!(f, "vector-{field}.arrow"),
             Self::Keys => f.write_str("keys"),
             Self::Deletes => f.write_str("deletes"),
+            Self::Namespaces => f.write_str("namespaces"),
+            Self::Centroids => f.write_str("centroids"),
         }
     }
 }
@@ -41,6 +47,8 @@ impl FromStr for FileRole {
             "columns.arrow" => Ok(Self::Columns),
             "keys" => Ok(Self::Keys),
             "deletes" => Ok(Self::Deletes),
+            "namespaces" => Ok(Self::Namespaces),
+            "centroids" => Ok(Self::Centroids),
             _ => name
                 .strip_prefix("vector-")
                 .and_then(|rest| rest.strip_suffix(".arrow"))

@@ -12,6 +12,8 @@
 //! | [`value`]           | one scalar value, and primary keys                           |
 //! | [`query_vector`]    | the vector that a search looks for                           |
 //! | [`schema`]          | collections and their fields                                 |
+//! | [`namespace`]       | the tenants of a collection, and their stored keys           |
+//! | [`sector`]          | the tree into which merges divide a large shard              |
 //! | [`columns`]         | how a field is laid out as an Arrow column                   |
 //! | [`file_role`]       | what each file of a sealed segment holds                     |
 //! | [`resource_group`]  | how many nodes a resource group has                          |
@@ -32,10 +34,12 @@ pub mod limits;
 pub mod metric;
 pub mod minhash;
 pub mod name;
+pub mod namespace;
 pub mod pinned_segments;
 pub mod query_vector;
 pub mod resource_group;
 pub mod schema;
+pub mod sector;
 pub mod time;
 pub mod timestamptz;
 pub mod ttl;
@@ -51,10 +55,12 @@ pub use ids::{
 };
 pub use metric::Metric;
 pub use minhash::{MinHashFunction, MinHashParams};
+pub use namespace::Namespace;
 pub use pinned_segments::PinnedSegments;
 pub use query_vector::QueryVector;
 pub use resource_group::ResourceGroupSize;
 pub use schema::{CollectionSchema, FieldSchema, FunctionKind, FunctionSchema, StructSchema};
+pub use sector::Sector;
 pub use time::Timestamp;
 pub use timestamptz::{Interval, TimeFormat, TimePart, Zone};
 pub use ttl::{TimeDeciles, TtlCutoff};

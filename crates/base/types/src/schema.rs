@@ -284,9 +284,15 @@ pub struct CollectionSchema {
 }
 
 impl CollectionSchema {
-    /// The field of this name.
+    /// The field that a client means by this name. The stored key of namespaces is never found.
     #[must_use]
     pub fn field(&self, name: &str) -> Option<&FieldSchema> {
+        self.stored_field(name).filter(|f| !f.is_stored_key())
+    }
+
+    /// The field of this name, which may be the stored key of namespaces.
+    #[must_use]
+    pub fn stored_field(&self, name: &str) -> Option<&FieldSchema> {
         self.fields.iter().find(|f| f.name == name)
     }
 
@@ -316,17 +322,16 @@ impl CollectionSchema {
     /// The field of this name, or all fields of the struct of this name. Empty if there is neither.
     #[must_use]
     pub fn fields_named(&self, name: &str) -> Vec<&FieldSchema> {
-        let fields = self.fields.iter();
-        fields
+        self.visible_fields()
             .filter(|f| f.name == name || f.top_name() == name)
             .collect()
     }
 
     /// The count that the limit on fields applies to: the structs, plus all fields except the
-    /// dynamic one.
+    /// hidden ones.
     #[must_use]
     pub fn declared_count(&self) -> usize {
-        self.fields.iter().filter(|f| !f.is_dynamic).count() + self.structs.len()
+        self.visible_fields().filter(|f| !f.is_dynamic).count() + self.structs.len()
     }
 
     /// The primary key.

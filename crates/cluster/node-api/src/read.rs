@@ -13,7 +13,7 @@ use holdfast_segment::{
     TermSpec,
 };
 use holdfast_types::{
-    CollectionId, Failure, FieldId, Lsn, ManifestVersion, PartitionId, Timestamp,
+    CollectionId, Failure, FieldId, Lsn, ManifestVersion, Namespace, PartitionId, Timestamp,
 };
 
 use crate::placement::SegmentFilter;
@@ -79,6 +79,8 @@ pub struct ReadView {
     pub shards: Arc<[ShardView]>,
     /// The partitions to read; `None` means all.
     pub partitions: Option<Arc<[PartitionId]>>,
+    /// The only namespace whose rows the read sees; `None` means all.
+    pub namespace: Option<Namespace>,
     /// Whether a stream-node answers for channels of which it is the standby. Only the router sets
     /// this, because it must fetch the fields of hits from the node that found them.
     pub allows_standby: bool,

@@ -1,7 +1,7 @@
 //! Index builds and compaction. Jobs are idempotent: their result is one manifest commit.
 
 pub use holdfast_proto::internal::node::{
-    CheckedRows, ImportBatch, ImportFileName, ImportFileVersion, ImportTask, ImportTaskId,
+    CheckedRows, Division, ImportBatch, ImportFileName, ImportFileVersion, ImportTask, ImportTaskId,
 };
 use holdfast_types::{IndexId, SegmentId, ShardId, Timestamp, TtlCutoff};
 
@@ -38,6 +38,8 @@ pub struct CompactionJob {
     /// Whether to keep a source segment for reads of the past if it has many deleted rows that
     /// can't be dropped yet. That avoids copying those rows.
     pub retires_sources: bool,
+    /// Divides the rows, which are all of one sector, by namespace or by vector. `parts` is then ignored.
+    pub division: Option<Division>,
 }
 
 /// The outcome of a job.

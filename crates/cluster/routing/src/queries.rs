@@ -22,7 +22,9 @@ use holdfast_node_api::{
     replica::{ListSegmentsRequest, ReplicaHits, ReplicaInfo, ReplicaSearch, SegmentList},
 };
 use holdfast_runtime::Shutdown;
-use holdfast_types::{Code, CollectionId, Failure, FieldId, ManifestVersion, SegmentId, Timestamp};
+use holdfast_types::{
+    Code, CollectionId, Failure, FieldId, ManifestVersion, Namespace, SegmentId, Timestamp,
+};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -442,11 +444,16 @@ impl QueryNode for QueryRouter {
         collection: CollectionId,
         fields: &[FieldId],
         until: Timestamp,
+        namespace: Option<Namespace>,
     ) -> Result<LoadProgress, Failure> {
         let nodes = self.0.nodes()?;
         let answers = nodes.iter().map(|node| async {
             let service = self.0.clients.query_node(&node.address);
-            let answer = timeout(NODE_TIMEOUT, service.prewarm(collection, fields, until)).await;
+            let answer = timeout(
+                NODE_TIMEOUT,
+                service.prewarm(collection, fields, until, namespace.clone()),
+            )
+            .await;
             answer.unwrap_or_else(|_| Err(node_timed_out(node)))
         });
         let mut loaded = 0;

@@ -86,6 +86,7 @@ fn can_repeat(task: &BackupTask) -> bool {
         | BackupTask::Verify(_)
         | BackupTask::VerifyByRestore(_)
         | BackupTask::RestoreRows(_)
+        | BackupTask::RestoreNamespace(_)
         | BackupTask::UndoDelete(_)
         | BackupTask::ListDropped { .. }
         | BackupTask::CreateSnapshot(_)

@@ -257,6 +257,9 @@ pub(crate) enum RestoreCommand {
         /// The collection.
         #[arg(value_name = "[DATABASE.]COLLECTION", value_parser = parse_collection)]
         collection: BackupScope,
+        /// Only rows of this namespace. In a collection with namespaces, --filter needs it.
+        #[arg(long, value_name = "NAME")]
+        namespace: Option<String>,
         /// The delete, as `holdfast history` shows it. Keys that were written since stay as they are.
         #[arg(long, value_name = "ID", conflicts_with_all = ["filter", "at"])]
         undo_delete: Option<DeleteId>,
@@ -269,6 +272,23 @@ pub(crate) enum RestoreCommand {
         filter: Option<String>,
         /// The moment: 2027-01-05T10:31:07.250Z, or '10 minutes ago'.
         #[arg(long, value_name = "TIME", value_parser = parse_time, required_unless_present = "undo_delete")]
+        at: Option<Timestamp>,
+        /// Only report how many rows would change.
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Give one namespace exactly the rows that it had, which deletes its newer ones. Other namespaces
+    /// stay as they are.
+    Namespace {
+        /// The collection.
+        #[arg(value_name = "[DATABASE.]COLLECTION", value_parser = parse_collection)]
+        collection: BackupScope,
+        /// The namespace, which may be dropped.
+        namespace: String,
+        #[arg(long, value_name = BACKUP, help = BACKUP_HELP, value_parser = parse_backup, required_unless_present = "at")]
+        from: Option<BackupName>,
+        /// Instead of a backup, a moment: 2027-01-05T10:31:07.250Z, or '10 minutes ago'.
+        #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with = "from")]
         at: Option<Timestamp>,
         /// Only report how many rows would change.
         #[arg(long)]

@@ -7,7 +7,7 @@ const GROUPS: [(&str, &str); 4] = [
     ("Run a server", "standalone server cluster config certs"),
     (
         "Work with data",
-        "import search query export copy changes drop",
+        "import search query namespaces export copy changes drop",
     ),
     (
         "Back up and recover",

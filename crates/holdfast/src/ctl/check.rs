@@ -2,10 +2,10 @@
 //! lacks for a higher tier.
 
 use anyhow::{Context, anyhow, ensure};
-use holdfast_admin::verdict::{Safety, Verdict};
 use holdfast_admin::{
     check::{Check, Tier},
     http::HttpClient,
+    verdict::{Safety, Verdict},
 };
 use holdfast_proto::admin::{Empty, method::CLUSTER_CHECK_TIER};
 use holdfast_runtime::escape::one_line;
@@ -132,6 +132,13 @@ fn text(check: &Check, expected: Option<Tier>) -> String {
         let problem = one_line(&finding.problem);
         let remedy = one_line(&finding.remedy);
         text += &format!("  {problem}\n    -> {remedy}\n");
+    }
+    if let Some(erasure) = check
+        .erasure
+        .as_ref()
+        .filter(|it| !it.collections.is_empty())
+    {
+        text += &format!("\n{erasure}");
     }
     for advice in &check.advice {
         text += &format!("\nadvice: {}\n", one_line(advice));

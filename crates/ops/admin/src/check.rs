@@ -13,8 +13,7 @@ use anyhow::Context;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::http::HttpClient;
-use crate::verdict::Verdict;
+use crate::{erasure::Erasure, http::HttpClient, verdict::Verdict};
 
 /// Time that a server gets to answer. It asks all its processes and the other sites.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -115,6 +114,9 @@ pub struct Check {
     /// What is worth changing, although no tier needs it.
     #[serde(default)]
     pub advice: Vec<String>,
+    /// What the deadlines for erasure cost, if that is known.
+    #[serde(default)]
+    pub erasure: Option<Erasure>,
 }
 
 /// Something that a tier lacks.

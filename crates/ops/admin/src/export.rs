@@ -35,6 +35,8 @@ pub struct Export {
     pub filter: String,
     /// The partitions to export. Empty means all partitions.
     pub partitions: Vec<String>,
+    /// The namespace to export. `None` means all, with a column that names them.
+    pub namespace: Option<String>,
     /// A file, or a folder in which the file gets the name of the collection.
     pub to: PathBuf,
     /// The file format. If `None`, it follows from the file name, and is Parquet for a folder.
@@ -46,8 +48,8 @@ pub struct Export {
 /// The progress of an export.
 #[derive(Clone, Copy, Debug)]
 pub struct Progress {
-    /// Total number of rows at the export's timestamp.
-    pub rows: u64,
+    /// Total number of rows at the export's timestamp. It is not known while several namespaces are read.
+    pub rows: Option<u64>,
     /// Number of rows written so far.
     pub rows_done: u64,
 }
@@ -84,7 +86,7 @@ pub async fn run<I: Interceptor>(
     let failed = |error| target.explain(&error);
     let mut pages = Pages::open(server, export).await?;
     let mut writer = pages.writer(file, target.format).map_err(failed)?;
-    let rows = pages.rows;
+    let rows = (!pages.spans_namespaces()).then_some(pages.rows);
     let mut rows_done = 0;
     show(Progress { rows, rows_done });
     while let Some(page) = pages.next().await? {
@@ -100,7 +102,7 @@ pub async fn run<I: Interceptor>(
         bytes,
         at: pages.at,
         rows: rows_done,
-        expired: rows - rows_done,
+        expired: pages.rows - rows_done,
         left_out: pages.left_out,
     })
 }

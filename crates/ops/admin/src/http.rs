@@ -1,6 +1,6 @@
 //! A client for the HTTP port of a process. An image needs no other program for its health check.
 
-use std::{net::SocketAddr, time::Duration};
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use holdfast_tls::{self as tls, status::StatusClient};
@@ -85,24 +85,11 @@ pub(crate) async fn body(answer: Response) -> anyhow::Result<String> {
 }
 
 /// Returns the response of `/readyz` at `address`. With `for_restart`, also asks whether another
-/// process may restart. The certificate is not verified, because it need not name the address.
+/// process may restart. With logins, only a client that logs in learns why a process is not ready.
 ///
 /// # Errors
 /// The process does not answer, or is not ready.
-pub async fn check(address: SocketAddr, for_restart: bool) -> anyhow::Result<String> {
-    check_with(
-        &HttpClient::new(&tls::Options::default())?,
-        address,
-        for_restart,
-    )
-    .await
-}
-
-/// Like [`check`], with a client that may log in. With logins, only such a client learns why a process is not ready.
-///
-/// # Errors
-/// The process does not answer, or is not ready.
-pub async fn check_with(
+pub async fn check(
     client: &HttpClient,
     address: impl ToString,
     for_restart: bool,
@@ -147,7 +134,12 @@ pub(crate) mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let server = thread::spawn(move || answer_once(&listener, answer));
-        let result = check(address, false).await;
+        let result = check(
+            &HttpClient::new(&tls::Options::default()).unwrap(),
+            address,
+            false,
+        )
+        .await;
         assert!(server.join().unwrap().starts_with(b"GET /readyz "));
         result
     }

@@ -8,6 +8,7 @@
 //! | `client`         | [`ClusterClient`]: connections to etcd and to the processes    |
 //! | [`status`]       | the nodes, their work, and current problems                    |
 //! | [`check`]        | the tier of resilience, and what the higher ones lack          |
+//! | [`erasure`]      | erases deleted rows at once, and shows what deadlines cost     |
 //! | `service`        | [`AdminService`]: the parts of a process that calls need       |
 //! | [`nodes`]        | drains nodes and moves channels                                |
 //! | [`channels`]     | adds channels                                                  |
@@ -33,6 +34,7 @@ pub mod bundle;
 pub mod channels;
 pub mod check;
 mod client;
+pub mod erasure;
 pub mod export;
 pub mod http;
 mod jobs;

@@ -32,6 +32,8 @@ pub type Row = Map<String, Value>;
 /// Which rows to read, and which of their fields.
 #[derive(Clone, Debug)]
 pub struct Selection {
+    /// The namespace, which a collection with namespaces needs.
+    pub namespace: Option<String>,
     /// Filter expression. Empty means all rows.
     pub filter: String,
     /// Fields and dynamic keys, or `*`. Empty: all but the vectors.
@@ -59,6 +61,7 @@ pub async fn query(at: Collection<'_>, selection: &Selection) -> anyhow::Result<
     let output = Output::new(&schema(at).await?, &selection.fields);
     let query = request!(QueryRequest, at,
         expr: selection.filter.clone(),
+        namespace: selection.namespace.clone(),
         output_fields: output.names.clone(),
         query_params: vec![pair("limit", selection.limit.to_string())],
         consistency_level: ConsistencyLevel::Strong.into(),
@@ -66,7 +69,7 @@ pub async fn query(at: Collection<'_>, selection: &Selection) -> anyhow::Result<
     let rows = output.rows(at.server.call(query).await?.fields_data)?;
     let total = match rows.len() as u64 {
         all if all < selection.limit => all,
-        _ => count(at, &selection.filter).await?,
+        _ => count(at, selection).await?,
     };
     Ok((rows, total))
 }
@@ -75,12 +78,12 @@ pub async fn query(at: Collection<'_>, selection: &Selection) -> anyhow::Result<
 ///
 /// # Errors
 /// The server refuses the call.
-pub async fn count(at: Collection<'_>, filter: &str) -> anyhow::Result<u64> {
-    described::count(
-        at.server,
-        request!(QueryRequest, at, expr: filter.to_owned()),
-    )
-    .await
+pub async fn count(at: Collection<'_>, selection: &Selection) -> anyhow::Result<u64> {
+    let query = request!(QueryRequest, at,
+        expr: selection.filter.clone(),
+        namespace: selection.namespace.clone(),
+    );
+    described::count(at.server, query).await
 }
 
 /// Drops a collection.
@@ -146,6 +149,7 @@ pub async fn search(
         }];
         searches.push(request!(SearchRequest, at,
             dsl: selection.filter.clone(),
+            namespace: selection.namespace.clone(),
             dsl_type: DslType::BoolExprV1.into(),
             nq: 1,
             search_input: Some(SearchInput::PlaceholderGroup(PlaceholderGroup { placeholders }.encode_to_vec().into())),
@@ -166,6 +170,7 @@ pub async fn search(
         Err(searches) => {
             let hybrid = request!(HybridSearchRequest, at,
                 requests: searches,
+                namespace: selection.namespace.clone(),
                 rank_params: vec![pair("limit", selection.limit.to_string())],
                 output_fields: output.names.clone(),
                 consistency_level: ConsistencyLevel::Strong.into(),

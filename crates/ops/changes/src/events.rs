@@ -15,7 +15,8 @@ use holdfast_proto::{
 use holdfast_region::Region;
 use holdfast_storage::{SegmentEntry, imported};
 use holdfast_types::{
-    ChannelId, Failure, FieldSchema, PartitionId, Pk, PkList, Timestamp, columns,
+    ChannelId, Failure, FieldId, FieldSchema, Namespace, PartitionId, Pk, PkList, Timestamp,
+    columns,
 };
 use serde_json::{Map, Value, json};
 
@@ -32,6 +33,8 @@ enum Content {
     Rows(PartitionId, RecordBatch),
     /// Rows of an import. [`Run::open`] makes them readable.
     Stored(Arc<SegmentEntry>, Option<ImportedSegment>),
+    /// This many imported rows of namespaces that the reader does not follow.
+    Unwanted(usize),
     Truncate,
 }
 
@@ -41,6 +44,7 @@ pub(crate) fn runs(
     change: &history::Change<'_>,
     channel: ChannelId,
     meta: &CollectionMeta,
+    followed: Option<&Namespace>,
 ) -> Result<Vec<Run>, Failure> {
     let mut runs = Vec::new();
     let mut inserts = Vec::new();
@@ -55,9 +59,15 @@ pub(crate) fn runs(
                 inserts.push(run(Content::Rows(part.partition, rows.clone())));
             }
             Some(Rows::Imported(import)) => {
+                let is_wanted =
+                    followed.is_none_or(|it| import.keys.iter().any(|key| it.contains(&key)));
                 for segment in &import.segments {
                     let entry = Arc::new(imported::decode(segment)?);
-                    inserts.push(run(Content::Stored(entry, None)));
+                    inserts.push(run(if is_wanted {
+                        Content::Stored(entry, None)
+                    } else {
+                        Content::Unwanted(entry.rows as usize)
+                    }));
                 }
             }
         }
@@ -80,6 +90,7 @@ impl Run {
             Content::Deletes(keys) => keys.len(),
             Content::Rows(_, rows) => rows.num_rows(),
             Content::Stored(entry, _) => entry.rows as usize,
+            Content::Unwanted(rows) => *rows,
             Content::Truncate => 1,
         }
     }
@@ -97,30 +108,44 @@ impl Run {
         Ok(())
     }
 
-    /// Returns `count` changes of the run, starting at index `first`.
+    /// Returns `count` changes of the run, starting at index `first`. Those of other namespaces than
+    /// `followed` are `None`.
     pub(crate) fn changes(
         &self,
         (first, count): (usize, usize),
         ts: Timestamp,
         meta: &CollectionMeta,
-    ) -> Result<Vec<Change>, Failure> {
-        let change = |kind: Kind, key: Option<Pk>| Change {
+        followed: Option<&Namespace>,
+    ) -> Result<Vec<Option<Change>>, Failure> {
+        let change = |kind: Kind| Change {
             kind: kind.into(),
             timestamp: ts.0,
             shard: self.shard,
-            key: key.map(|key| match key {
-                Pk::Int(number) => Key::IntKey(number),
-                Pk::Str(text) => Key::TextKey(text.into()),
-            }),
             ..Change::default()
         };
-        let delete = |key| change(Kind::Delete, Some(key));
+        let has_namespaces = meta.schema.has_namespaces();
+        let is_wanted = |key: &Pk| followed.is_none_or(|it| it.contains(key));
+        let with_key = |stored: Pk, mut change: Change| -> Result<Option<Change>, Failure> {
+            if !is_wanted(&stored) {
+                return Ok(None);
+            }
+            if has_namespaces {
+                change.namespace = Namespace::of_key(&stored).map(|it| it.name().to_owned());
+            }
+            change.key = Some(match meta.schema.client_key(&stored)? {
+                Pk::Int(number) => Key::IntKey(number),
+                Pk::Str(text) => Key::TextKey(text.into()),
+            });
+            Ok(Some(change))
+        };
+        let delete = |key| with_key(key, change(Kind::Delete));
         let (partition, rows) = match &self.content {
-            Content::Truncate => return Ok(vec![change(Kind::Truncate, None)]),
+            Content::Truncate => return Ok(vec![Some(change(Kind::Truncate))]),
+            Content::Unwanted(_) => return Ok(vec![None; count]),
             Content::Deletes(keys) => {
-                return Ok((first..first + count)
+                return (first..first + count)
                     .map(|i| delete(keys.get(i)))
-                    .collect());
+                    .collect();
             }
             Content::Rows(partition, rows) => (*partition, rows.slice(first, count)),
             Content::Stored(entry, segment) => {
@@ -130,17 +155,25 @@ impl Run {
             }
         };
         let keys = primary_keys(&rows, meta.schema.primary().id)?;
+        if !keys.iter().any(|key| is_wanted(&key)) {
+            return Ok(vec![None; count]);
+        }
         // A write that raced with the drop of its partition only replaces older rows.
         let Some(partition) = meta.partition_by_id(partition) else {
-            return Ok(keys.iter().map(delete).collect());
+            return keys.iter().map(delete).collect();
         };
         let inserts = keys.iter().zip(json_rows(&rows, meta)?);
-        let inserts = inserts.map(|(key, json)| Change {
-            partition: partition.name.clone(),
-            json,
-            ..change(Kind::Insert, Some(key))
+        // Requests to a collection with namespaces would take the partition's name for a namespace.
+        let partition = if has_namespaces { "" } else { &partition.name };
+        let inserts = inserts.map(|(key, json)| {
+            let insert = Change {
+                partition: partition.to_owned(),
+                json,
+                ..change(Kind::Insert)
+            };
+            with_key(key, insert)
         });
-        Ok(inserts.collect())
+        inserts.collect()
     }
 }
 
@@ -149,7 +182,7 @@ impl Run {
 fn json_rows(rows: &RecordBatch, meta: &CollectionMeta) -> Result<Vec<String>, Failure> {
     let mut fields = Vec::new();
     let mut values = Vec::new();
-    let readable = meta.schema.fields.iter();
+    let readable = meta.schema.visible_fields();
     for field in readable.filter(|field| meta.schema.bm25_of(field.id).is_none()) {
         values.push(match columns::column(rows, field.id) {
             Some(column) => Arc::clone(column),
@@ -176,7 +209,8 @@ pub(crate) fn definition(
         };
     };
     let name_of = |id| meta.schema.field_by_id(id).map(|field| &field.name);
-    let fields = meta.schema.fields.iter().map(field);
+    let key = meta.schema.client_primary().id;
+    let fields = meta.schema.visible_fields().map(|it| field(it, key));
     let functions = meta.schema.functions.iter().map(|function| {
         json!({
             "name": function.name,
@@ -190,7 +224,7 @@ pub(crate) fn definition(
         json!({"name": index.name, "field": name_of(index.field), "params": params})
     });
     let partitions = meta.partitions.iter().map(|partition| &partition.name);
-    let definition = json!({
+    let mut definition = json!({
         "name": meta.name,
         "differences": differences,
         "shards": meta.shards.len(),
@@ -201,6 +235,9 @@ pub(crate) fn definition(
         "aliases": meta.aliases,
         "properties": meta.properties,
     });
+    if meta.schema.has_namespaces() {
+        definition["enable_namespace"] = json!(true);
+    }
     Change {
         kind: Kind::Definition.into(),
         timestamp: ts.0,
@@ -210,7 +247,7 @@ pub(crate) fn definition(
 }
 
 /// Describes a field as JSON, omitting the attributes that do not apply to it.
-fn field(field: &FieldSchema) -> Value {
+fn field(field: &FieldSchema, key: FieldId) -> Value {
     let mut shown = json!({
         "name": field.name,
         "type": field.data_type.to_string(),
@@ -218,7 +255,7 @@ fn field(field: &FieldSchema) -> Value {
         "dim": field.dim,
         "max_length": field.length_limit(),
         "max_capacity": field.max_capacity,
-        "is_primary": field.is_primary,
+        "is_primary": field.id == key,
         "auto_id": field.auto_id,
         "is_partition_key": field.is_partition_key,
         "is_dynamic": field.is_dynamic,

@@ -9,7 +9,7 @@ use holdfast_meta::{CollectionMeta, collection_from_bytes};
 use holdfast_node_api::coordinator::DefinitionsReply;
 use holdfast_proto::admin::{Change, ChangeBatch};
 use holdfast_region::Region;
-use holdfast_types::{ChannelId, CollectionId, Failure, Timestamp};
+use holdfast_types::{ChannelId, CollectionId, Failure, Namespace, Timestamp};
 use prost::Message;
 
 use crate::{
@@ -94,6 +94,8 @@ impl Definitions {
 pub(crate) struct Merge<'r> {
     pub(crate) region: &'r Region,
     pub(crate) cursor: Cursor,
+    /// The only namespace whose inserts and deletes the reader wants.
+    pub(crate) namespace: Option<Namespace>,
     pub(crate) definitions: Definitions,
     pub(crate) changes: Vec<Change>,
     /// Number of bytes that still fit into the batch.
@@ -213,7 +215,7 @@ impl Merge<'_> {
             return Ok(None);
         };
         let mut before = 0;
-        for mut run in events::runs(change, channel, &meta)? {
+        for mut run in events::runs(change, channel, &meta, self.namespace.as_ref())? {
             let skipped = done.saturating_sub(before);
             let mut first = usize::try_from(skipped).unwrap_or(usize::MAX);
             while first < run.len() {
@@ -224,8 +226,8 @@ impl Merge<'_> {
                     return Ok(Some(delivered));
                 }
                 run.open(self.region, &meta).await?;
-                let (changes, room) = self.encode(&run, first, ts, &meta).await?;
-                first += changes.len();
+                let (changes, next, room) = self.encode(&run, first, ts, &meta).await?;
+                first = next;
                 self.changes.extend(changes);
                 self.room = room;
             }
@@ -235,32 +237,38 @@ impl Merge<'_> {
     }
 
     /// Encodes as many changes of `run` as fit, starting at `first`, and at least one. Also returns
-    /// the bytes of room left.
+    /// the index of the next change, and the bytes of room left.
     async fn encode(
         &self,
         run: &Run,
         first: usize,
         ts: Timestamp,
         meta: &Arc<CollectionMeta>,
-    ) -> Result<(Vec<Change>, usize), Failure> {
+    ) -> Result<(Vec<Change>, usize, usize), Failure> {
         let run = run.clone();
         let meta = Arc::clone(meta);
+        let namespace = self.namespace.clone();
         let mut room = self.room;
         let encoded = self.region.proxy.pool().run(move || {
             // The size of rows is known only after encoding, so start with small steps.
             let mut changes = Vec::new();
             let mut step = 1;
-            while first + changes.len() < run.len() && (room > 0 || changes.is_empty()) {
-                let next = first + changes.len();
-                for change in run.changes((next, step.min(run.len() - next)), ts, &meta)? {
-                    if room > 0 || changes.is_empty() {
+            let mut next = first;
+            while next < run.len() && (room > 0 || next == first) {
+                let range = (next, step.min(run.len() - next));
+                for change in run.changes(range, ts, &meta, namespace.as_ref())? {
+                    if room == 0 && next > first {
+                        break;
+                    }
+                    next += 1;
+                    if let Some(change) = change {
                         room = room.saturating_sub(change.encoded_len() + CHANGE_BYTES);
                         changes.push(change);
                     }
                 }
                 step = (step * 4).min(256);
             }
-            Ok::<_, Failure>((changes, room))
+            Ok::<_, Failure>((changes, next, room))
         });
         encoded.await?
     }

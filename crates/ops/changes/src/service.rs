@@ -16,7 +16,7 @@ use holdfast_proto::{
 };
 use holdfast_region::Region;
 use holdfast_runtime::MemoryKind;
-use holdfast_types::{ChannelId, Coded, CollectionId, Failure, Timestamp};
+use holdfast_types::{ChannelId, Coded, CollectionId, Failure, Namespace, Timestamp};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
@@ -220,6 +220,7 @@ impl ChangeStream {
         let mut merge = Merge {
             region,
             cursor,
+            namespace: followed(request, &today)?,
             definitions,
             changes: Vec::new(),
             room: room as usize,
@@ -272,6 +273,17 @@ impl Changes for ChangeStream {
         reader.done(&batch);
         batch.map(Response::new)
     }
+}
+
+/// The namespace that a request follows, unless it reads the whole collection.
+fn followed(request: &ReadChanges, meta: &CollectionMeta) -> Result<Option<Namespace>, Failure> {
+    if request.namespace.is_some() && !meta.schema.has_namespaces() {
+        return Err(Failure::invalid(format!(
+            "namespace: collection {} has no namespaces, so leave it out",
+            meta.name
+        )));
+    }
+    request.namespace.as_deref().map(Namespace::new).transpose()
 }
 
 fn names_in(request: &ReadChanges) -> (&str, &str) {

@@ -3,6 +3,7 @@
 mod address;
 mod client;
 pub mod described;
+pub mod namespaces;
 pub mod server;
 
 pub use address::Address;

@@ -94,6 +94,7 @@ calls! {
     "Insert": InsertRequest -> MutationResult;
     "ListAliases": ListAliasesRequest -> ListAliasesResponse;
     "ListDatabases": ListDatabasesRequest -> ListDatabasesResponse;
+    "ListNamespaces": ListNamespacesRequest -> ListNamespacesResponse;
     "LoadCollection": LoadCollectionRequest;
     "LoadPartitions": LoadPartitionsRequest;
     "Query": QueryRequest -> QueryResults;

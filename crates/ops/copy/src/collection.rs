@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use holdfast_client::namespaces;
 use holdfast_proto::{kv, milvus::milvus::DescribeDatabaseRequest};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -15,8 +16,9 @@ use crate::{
     databases::Options,
     definitions::{self, Definition},
     loading::{self, Released},
-    pages::{Pages, Rows},
-    report::{CollectionReport, Comparison},
+    namespaces::Namespaces,
+    pages::{Pages, Part, Rows},
+    report::{CollectionReport, Comparison, KEYS_MAX},
     rows::Key,
     server::{Collection, Unreachable, request},
 };
@@ -30,7 +32,7 @@ const CHECKPOINT: &str = "copy.checkpoint";
 /// history.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How far a copy has got: all earlier partitions are copied, and the named one up to a key.
+/// How far a copy has got: all earlier partitions or namespaces are copied, and the named one up to a key.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Checkpoint {
     partition: String,
@@ -47,8 +49,7 @@ pub(crate) async fn copy(
     report: &mut CollectionReport,
     show: &mut dyn FnMut(&str),
 ) -> anyhow::Result<()> {
-    let mut definition =
-        Definition::read(source, &options.skipped_fields, &mut report.notes).await?;
+    let mut definition = Definition::read(source, options, &mut report.notes).await?;
     definition.replace_analyzers(source.name, &options.analyzers)?;
     let was_released = Released::of(source, &definition).await?;
     ensure!(
@@ -56,10 +57,13 @@ pub(crate) async fn copy(
         "it is not loaded in the source, or only in part, and rows are read by queries: load it, or give --load"
     );
     let described = &definition.described;
-    let id = format!(
+    let mut id = format!(
         "v1/{}/{}",
         described.collection_id, described.created_timestamp
     );
+    if let Some(Namespaces::Of(field)) = &definition.namespaces {
+        id = format!("{id}/{}", field.name);
+    }
     let exists = target.server.call(request!(HasCollectionRequest, target));
     if !exists.await?.value {
         let start = serde_json::to_string(&Checkpoint::default())?;
@@ -67,9 +71,14 @@ pub(crate) async fn copy(
         definition.create(target, properties).await?;
     }
     let existing = definitions::describe(target).await?;
+    let copied_from = kv::get(&existing.properties, SOURCE).unwrap_or_default();
     ensure!(
-        kv::get(&existing.properties, SOURCE) == Some(id.as_str()),
+        copied_from.split('/').take(3).eq(id.split('/').take(3)),
         "the target has a collection of this name that is not a copy of this one: rename or drop it"
+    );
+    ensure!(
+        copied_from == id,
+        "the earlier copy was made with another --namespaces-from, or without it: give the same, or drop the copy"
     );
     let checkpoint = kv::get(&existing.properties, CHECKPOINT).map(serde_json::from_str);
     let checkpoint: Option<Checkpoint> = checkpoint
@@ -118,6 +127,13 @@ impl<'a> Steps<'a> {
         (self.show)("loading the source");
         let loaded = loading::load(self.source, definition).await;
         loaded.context("cannot load it in the source")?;
+        let parts = match &definition.namespaces {
+            Some(namespaces) => {
+                (self.show)("listing the namespaces");
+                namespaces.names(self.source, &self.fields[0]).await?
+            }
+            None => definition.partitions.clone(),
+        };
         let is_unfinished = checkpoint.is_some();
         if updates {
             definition.prune(target, &mut self.report.notes).await?;
@@ -125,17 +141,17 @@ impl<'a> Steps<'a> {
         if is_unfinished || updates {
             definition.prepare(target, &mut self.report.notes).await?;
             definition
-                .keep_meaning_of_filters(self.source, target, &mut self.report.notes)
+                .keep_meaning_of_filters(self.source, parts.first(), target, &mut self.report.notes)
                 .await?;
         }
         if let Some(checkpoint) = checkpoint {
-            self.copy_rows(checkpoint).await?;
+            self.copy_rows(&parts, checkpoint).await?;
         }
         (self.show)("loading the copy");
         let loaded = loading::load(target, definition).await;
         loaded.context("cannot load the copy to verify it")?;
         if updates {
-            let updated = self.compare(true).await?;
+            let updated = self.compare(&parts, true).await?;
             self.report.written += updated.differences();
         }
         if is_unfinished || updates {
@@ -146,7 +162,7 @@ impl<'a> Steps<'a> {
         if is_unfinished {
             definitions::remove_property(target, CHECKPOINT).await?;
         }
-        let found = self.compare(false).await?;
+        let found = self.compare(&parts, false).await?;
         let found = self.report.comparison.insert(found);
         // Among rows that share a key, Milvus does not always return the same one.
         let duplicates = if found.duplicates.rows > 0 && found.changed.rows > 0 {
@@ -164,24 +180,37 @@ impl<'a> Steps<'a> {
         Ok(())
     }
 
-    /// A partition in the source and in the target.
-    fn sides(&self, partition: &'a str) -> (Rows<'a>, Rows<'a>) {
+    /// A partition or a namespace, in the source and in the target.
+    fn sides<'n>(&self, name: &'n str) -> (Rows<'n>, Rows<'n>)
+    where
+        'a: 'n,
+    {
         let fields = self.fields;
-        let rows = |of| Rows {
-            of,
-            partition,
-            fields,
+        let definition = self.definition;
+        let (from, to) = match &definition.namespaces {
+            Some(namespaces) => (namespaces.in_source(name), Part::Namespace(name)),
+            None => (Part::Partition(name), Part::Partition(name)),
         };
-        (rows(self.source), rows(self.target))
+        let rows = |of, part| Rows { of, part, fields };
+        (rows(self.source, from), rows(self.target, to))
+    }
+
+    /// Counts all rows of the source.
+    async fn source_count(&self) -> anyhow::Result<u64> {
+        if matches!(self.definition.namespaces, Some(Namespaces::Same)) {
+            count_namespaces(self.source).await
+        } else {
+            count(self.source, Part::Partition("")).await
+        }
     }
 
     /// Inserts the rows after a checkpoint.
-    async fn copy_rows(&mut self, mut reached: Checkpoint) -> anyhow::Result<()> {
+    async fn copy_rows(&mut self, parts: &[String], mut reached: Checkpoint) -> anyhow::Result<()> {
         let definition = self.definition;
-        let total = self.sides("").0.count(String::new()).await?;
+        let total = self.source_count().await?;
         let mut save_at = Instant::now();
         let hides_keys = self.may_be_encrypted().await;
-        for partition in &definition.partitions {
+        for partition in parts {
             if *partition < reached.partition {
                 continue;
             }
@@ -189,7 +218,8 @@ impl<'a> Steps<'a> {
                 reached.partition.clone_from(partition);
                 reached.after = None;
             }
-            if hides_keys {
+            // The name of a namespace is as secret as a key.
+            if hides_keys && definition.namespaces.is_none() {
                 self.save(&reached).await?;
             }
             let (source, target) = self.sides(partition);
@@ -236,28 +266,68 @@ impl<'a> Steps<'a> {
         definitions::set_property(self.target, CHECKPOINT, &text).await
     }
 
-    async fn compare(&mut self, updates: bool) -> anyhow::Result<Comparison> {
+    async fn compare(&mut self, parts: &[String], updates: bool) -> anyhow::Result<Comparison> {
         let definition = self.definition;
-        let (source, target) = self.sides("");
-        let total = source.count(String::new()).await?;
+        let has_namespaces = definition.namespaces.is_some();
+        let mut parts = parts.to_vec();
+        if has_namespaces {
+            parts.extend(namespaces::list(self.target, "").await?);
+            parts.sort_unstable();
+            parts.dedup();
+        }
+        let total = self.source_count().await?;
         let mut found = Comparison {
             source_count: total,
             ..Comparison::default()
         };
         let step = if updates { "updating" } else { "verifying" };
         let mut done = 0_u64;
-        for (place, partition) in definition.partitions.iter().enumerate() {
+        for (place, partition) in parts.iter().enumerate() {
             let sides = self.sides(partition);
-            let later = &definition.partitions[place + 1..];
+            // Each namespace has its own keys.
+            let later: &[String] = if has_namespaces {
+                &[]
+            } else {
+                &parts[place + 1..]
+            };
+            let before = found.differences();
             let show = |rows: u64| {
                 done += rows;
                 (self.show)(&format!("{step}, {done} of {total} rows"));
             };
             compare::partition(sides, later, updates, &mut found, show).await?;
+            if has_namespaces
+                && found.differences() > before
+                && found.differing_namespaces.len() < KEYS_MAX
+            {
+                found.differing_namespaces.push(partition.clone());
+            }
         }
-        found.target_count = target.count(String::new()).await?;
+        found.target_count = if has_namespaces {
+            count_namespaces(self.target).await?
+        } else {
+            count(self.target, Part::Partition("")).await?
+        };
         Ok(found)
     }
+}
+
+async fn count(of: Collection<'_>, part: Part<'_>) -> anyhow::Result<u64> {
+    let rows = Rows {
+        of,
+        part,
+        fields: &[],
+    };
+    rows.count(String::new()).await
+}
+
+/// Counts the rows of all namespaces that a collection has now.
+async fn count_namespaces(of: Collection<'_>) -> anyhow::Result<u64> {
+    let mut rows = 0;
+    for name in namespaces::list(of, "").await? {
+        rows += count(of, Part::Namespace(&name)).await?;
+    }
+    Ok(rows)
 }
 
 #[cfg(test)]

@@ -1,10 +1,12 @@
 //! Chooses the databases and collections to copy, and creates the databases.
 
 use anyhow::ensure;
-use holdfast_proto::milvus::common::KeyValuePair;
-use holdfast_proto::milvus::milvus::{
-    AlterDatabaseRequest, CreateDatabaseRequest, DescribeDatabaseRequest, ListDatabasesRequest,
-    ShowCollectionsRequest,
+use holdfast_proto::milvus::{
+    common::KeyValuePair,
+    milvus::{
+        AlterDatabaseRequest, CreateDatabaseRequest, DescribeDatabaseRequest, ListDatabasesRequest,
+        ShowCollectionsRequest,
+    },
 };
 
 use crate::{
@@ -27,6 +29,8 @@ pub struct Options {
     pub skipped_fields: Vec<String>,
     /// Fields, as `COLLECTION.FIELD`, each with the definition of an analyzer that replaces its own.
     pub analyzers: Vec<(String, String)>,
+    /// Fields, as `COLLECTION.FIELD`, whose values become the namespaces of the copy.
+    pub namespace_fields: Vec<String>,
     /// Load collections of the source that are not loaded, and release them afterwards.
     pub load: bool,
     /// Make the rows, properties and indexes of earlier copies equal to those of the source.
@@ -46,7 +50,14 @@ pub async fn run(
 ) -> anyhow::Result<Report> {
     let chosen = choose(source, options).await?;
     let skipped = options.skipped_fields.iter().map(|it| ("--skip-field", it));
-    for (flag, field) in skipped.chain(options.analyzers.iter().map(|it| ("--analyzer", &it.0))) {
+    let tenants = options
+        .namespace_fields
+        .iter()
+        .map(|it| ("--namespaces-from", it));
+    for (flag, field) in skipped
+        .chain(tenants)
+        .chain(options.analyzers.iter().map(|it| ("--analyzer", &it.0)))
+    {
         let collection = field.split_once('.').unwrap_or_default().0;
         let mut names = chosen.iter().flat_map(|(_, names)| names);
         ensure!(

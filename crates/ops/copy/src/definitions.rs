@@ -14,6 +14,8 @@ use holdfast_proto::{
 use prost::Message;
 
 use crate::{
+    Options,
+    namespaces::Namespaces,
     report::Notes,
     rows::DYNAMIC,
     server::{Collection, Refused, request},
@@ -21,6 +23,9 @@ use crate::{
 
 /// Collection property that lets inserts supply primary keys despite `auto_id`.
 const GIVEN_KEYS: &str = "allow_insert_auto_id";
+const KEY_ISOLATION: &str = "partitionkey.isolation";
+/// Property that chooses the shard of a row, and so is fixed when a collection is created.
+const NAMESPACE_SHARDING: &str = "namespace.sharding.enabled";
 const TTL: &str = "collection.ttl.seconds";
 /// Property that makes `!=` true for a missing JSON key.
 const MISSING_KEYS_DIFFER: &str = "filter.missing_keys_differ";
@@ -48,6 +53,8 @@ pub(crate) struct Definition {
     /// The partition names, in the order in which they are copied. A single empty name if the
     /// server assigns rows to partitions.
     pub(crate) partitions: Vec<String>,
+    /// Set if the copy has namespaces, and so no partitions.
+    pub(crate) namespaces: Option<Namespaces>,
     indexes: Vec<IndexDescription>,
 }
 
@@ -95,11 +102,13 @@ fn restore_bm25_functions(
 impl Definition {
     pub(crate) async fn read(
         source: Collection<'_>,
-        skipped_fields: &[String],
+        options: &Options,
         notes: &mut Notes,
     ) -> anyhow::Result<Self> {
         let mut described = describe(source).await?;
         let mut schema = described.schema.take().context("it has no schema")?;
+        let namespaces = Namespaces::choose(source.name, &schema, &options.namespace_fields)?;
+        let skipped_fields = &options.skipped_fields;
         let is_skipped = |field: &str| skipped_fields.contains(&format!("{}.{field}", source.name));
         for skipped in skipped_fields {
             if let Some((collection, field)) = skipped.split_once('.')
@@ -139,7 +148,11 @@ impl Definition {
             field.is_function_output = outputs.any(|name| *name == field.name);
         }
 
-        let mut partitions = partitions(source).await?;
+        let mut partitions = if schema.enable_namespace {
+            Vec::new()
+        } else {
+            partitions(source).await?
+        };
         if schema.fields.iter().any(|field| field.is_partition_key) {
             if described.num_partitions == 0 {
                 described.num_partitions = i64::try_from(partitions.len())?;
@@ -152,6 +165,16 @@ impl Definition {
             partitions.push(String::new());
         }
         partitions.sort();
+        if let Some(Namespaces::Of(field)) = &namespaces {
+            notes.push(format!("the values of {} are namespaces, so each read and write must name one; the copy has no partitions, partition key or clustering key", field.name));
+            schema.enable_namespace = true;
+            for field in &mut schema.fields {
+                field.is_partition_key = false;
+                field.is_clustering_key = false;
+            }
+            described.num_partitions = 0;
+            described.properties.retain(|it| it.key != KEY_ISOLATION);
+        }
 
         let mut indexes = indexes(source).await?;
         // A field of a struct is called `struct[field]`.
@@ -167,6 +190,7 @@ impl Definition {
             schema,
             late_functions,
             partitions,
+            namespaces,
             indexes,
         })
     }
@@ -195,12 +219,18 @@ impl Definition {
         Ok(())
     }
 
-    /// Creates the collection, with only the properties that hold the state of the copy.
+    /// Creates the collection, with only the properties that hold the state of the copy or can't be set later.
     pub(crate) async fn create(
         &self,
         target: Collection<'_>,
-        state: Vec<KeyValuePair>,
+        mut state: Vec<KeyValuePair>,
     ) -> anyhow::Result<()> {
+        let fixed = self
+            .described
+            .properties
+            .iter()
+            .filter(|it| self.namespaces.is_some() && it.key == NAMESPACE_SHARDING);
+        state.extend(fixed.cloned());
         let create = request!(CreateCollectionRequest, target,
             schema: self.schema.encode_to_vec().into(),
             shards_num: self.described.shards_num,
@@ -292,10 +322,11 @@ impl Definition {
     }
 
     /// Versions of Milvus disagree on whether `!=` finds rows that lack a JSON key. This asks the loaded source, and gives
-    /// the copy the same meaning.
+    /// the copy the same meaning. A source with namespaces is asked about the rows of `namespace`.
     pub(crate) async fn keep_meaning_of_filters(
         &self,
         source: Collection<'_>,
+        namespace: Option<&String>,
         target: Collection<'_>,
         notes: &mut Notes,
     ) -> anyhow::Result<()> {
@@ -310,7 +341,11 @@ impl Definition {
             Some(field) => format!("{}[\"{ABSENT}\"]", field.name),
             None => return Ok(()),
         };
-        let probe = request!(QueryRequest, source, expr: format!("{path} != 1"));
+        let is_needed = matches!(self.namespaces, Some(Namespaces::Same));
+        if is_needed && namespace.is_none() {
+            return Ok(());
+        }
+        let probe = request!(QueryRequest, source, expr: format!("{path} != 1"), namespace: namespace.filter(|_| is_needed).cloned());
         match holdfast_client::described::count(source.server, probe).await {
 Ok(0) => {}
 Ok(_) => {
@@ -354,11 +389,14 @@ Err(error) => notes.push(format!("set the property {MISSING_KEYS_DIFFER} if != i
         if self.generates_keys() {
             set_property(target, GIVEN_KEYS, "true").await?;
         }
-        let present = partitions(target).await?;
-        for name in &self.partitions {
-            if !name.is_empty() && !present.contains(name) {
-                let create = request!(CreatePartitionRequest, target, partition_name: name.clone());
-                target.server.call(create).await?;
+        if self.namespaces.is_none() {
+            let present = partitions(target).await?;
+            for name in &self.partitions {
+                if !name.is_empty() && !present.contains(name) {
+                    let create =
+                        request!(CreatePartitionRequest, target, partition_name: name.clone());
+                    target.server.call(create).await?;
+                }
             }
         }
         self.create_indexes(target, notes).await

@@ -11,6 +11,7 @@
 //! | `definitions` | schema, properties, partitions, indexes, aliases            |
 //! | `compare`     | compares the rows of both sides, and updates the target     |
 //! | `loading`     | loads both sides, and puts their load state back            |
+//! | `namespaces`  | the namespaces of a copy, and their rows in the source      |
 //! | `pages`       | reads rows in key order, and finds keys that exist twice    |
 //! | `rows`        | the keys and hashes of rows                                 |
 //! | `report`      | what was copied, and what was not                           |
@@ -20,6 +21,7 @@ mod compare;
 mod databases;
 mod definitions;
 mod loading;
+mod namespaces;
 mod pages;
 mod report;
 mod rows;

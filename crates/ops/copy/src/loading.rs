@@ -25,7 +25,8 @@ impl Released {
             return Ok(Self::All);
         }
         let mut released = Vec::new();
-        if definition.partitions.len() > 1 {
+        // A collection with namespaces would list those as its partitions.
+        if definition.partitions.len() > 1 && !has_namespaces(of).await? {
             for name in definitions::partitions(of).await? {
                 if state(of, std::slice::from_ref(&name)).await? == LoadState::NotLoad {
                     released.push(name);
@@ -69,6 +70,11 @@ pub(crate) async fn load(of: Collection<'_>, definition: &Definition) -> anyhow:
         }
     }
     wait(of, &[]).await
+}
+
+async fn has_namespaces(of: Collection<'_>) -> anyhow::Result<bool> {
+    let schema = definitions::describe(of).await?.schema;
+    Ok(schema.is_some_and(|it| it.enable_namespace))
 }
 
 async fn wait(of: Collection<'_>, partitions: &[String]) -> anyhow::Result<()> {

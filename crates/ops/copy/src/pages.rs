@@ -11,6 +11,7 @@ use holdfast_proto::{
 use prost::Message;
 
 use crate::{
+    namespaces::NamingField,
     rows::{Key, Page, keys_of, list},
     server::{Collection, request},
 };
@@ -20,12 +21,23 @@ const PAGE_BYTES: usize = 8 << 20;
 const PAGE_ROWS_FIRST: usize = 256;
 const PAGE_ROWS_MAX: usize = 8192;
 
-/// The rows of one partition, or of a collection whose partitions the server manages.
+/// A part of a collection that is read by itself.
+#[derive(Clone, Copy)]
+pub(crate) enum Part<'a> {
+    /// A partition. An empty name stands for all partitions.
+    Partition(&'a str),
+    Namespace(&'a str),
+    /// The rows in which a field has this value.
+    Value(&'a NamingField, &'a str),
+    /// The rows that match a filter.
+    Matching(&'a str),
+}
+
+/// The rows of one part of a collection.
 #[derive(Clone, Copy)]
 pub(crate) struct Rows<'a> {
     pub(crate) of: Collection<'a>,
-    /// The partition's name. Empty means all partitions.
-    pub(crate) partition: &'a str,
+    pub(crate) part: Part<'a>,
     /// The fields that are read. The first is the primary key.
     pub(crate) fields: &'a [String],
 }
@@ -33,6 +45,20 @@ pub(crate) struct Rows<'a> {
 impl Rows<'_> {
     fn key(&self) -> &str {
         self.fields.first().map_or("", String::as_str)
+    }
+
+    fn partition(&self) -> Option<String> {
+        match self.part {
+            Part::Partition(name) if !name.is_empty() => Some(name.to_owned()),
+            _ => None,
+        }
+    }
+
+    fn namespace(&self) -> Option<String> {
+        match self.part {
+            Part::Namespace(name) => Some(name.to_owned()),
+            _ => None,
+        }
     }
 
     /// The filter for keys above `after`, up to and including `until`.
@@ -44,11 +70,18 @@ impl Rows<'_> {
     }
 
     fn query(&self, filter: String, fields: Vec<String>, level: ConsistencyLevel) -> QueryRequest {
-        let partition = (!self.partition.is_empty()).then(|| self.partition.to_owned());
+        let of_part = match self.part {
+            Part::Partition(_) | Part::Namespace(_) => String::new(),
+            Part::Value(field, value) => field.filter(value),
+            Part::Matching(filter) => filter.to_owned(),
+        };
+        let mut conditions = vec![of_part, filter];
+        conditions.retain(|it| !it.is_empty());
         request!(QueryRequest, self.of,
-            expr: filter,
+            expr: conditions.join(" and "),
+            namespace: self.namespace(),
             output_fields: fields,
-            partition_names: partition.into_iter().collect(),
+            partition_names: self.partition().into_iter().collect(),
             consistency_level: level.into(),
         )
     }
@@ -107,7 +140,8 @@ impl Rows<'_> {
     /// Inserts a page. A row replaces the one with its key, so this can be repeated.
     pub(crate) async fn insert(&self, page: &Page) -> anyhow::Result<anyhow::Result<()>> {
         let insert = request!(InsertRequest, self.of,
-            partition_name: self.partition.to_owned(),
+            partition_name: self.partition().unwrap_or_default(),
+            namespace: self.namespace(),
             base: Some(field_data::restored_rows()),
             fields_data: page.columns.clone(),
             num_rows: u32::try_from(page.rows)?,
@@ -120,7 +154,8 @@ impl Rows<'_> {
 
     pub(crate) async fn delete(&self, keys: &[Key]) -> anyhow::Result<()> {
         let delete = request!(DeleteRequest, self.of,
-            partition_name: self.partition.to_owned(),
+            partition_name: self.partition().unwrap_or_default(),
+            namespace: self.namespace(),
             expr: format!("{} in [{}]", self.key(), list(keys)),
         );
         self.of.server.call(delete).await.map(drop)

@@ -71,6 +71,9 @@ pub(crate) struct Comparison {
     pub(crate) duplicates: Keys,
     /// Rows of the source whose key is also in a later partition.
     pub(crate) in_several_partitions: Keys,
+    /// The first few namespaces in which rows differ.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) differing_namespaces: Vec<String>,
 }
 
 fn hexadecimal<S: Serializer>(hash: &u64, serializer: S) -> Result<S::Ok, S::Error> {
@@ -182,6 +185,10 @@ impl fmt::Display for CollectionReport {
                     let named = list(&keys.keys);
                     writeln!(f, "  rows {what}: {}; first keys: {named}", keys.rows)?;
                 }
+            }
+            if !found.differing_namespaces.is_empty() {
+                let named = &found.differing_namespaces;
+                writeln!(f, "  first namespaces that differ: {named:?}")?;
             }
         }
         self.notes

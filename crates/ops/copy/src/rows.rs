@@ -48,6 +48,11 @@ pub(crate) fn keys_of(column: &FieldData) -> anyhow::Result<Vec<Key>> {
         return Ok(Vec::new());
     };
     Ok(match data {
+        Scalars::IntData(keys) => keys
+            .data
+            .iter()
+            .map(|it| Key::Number((*it).into()))
+            .collect(),
         Scalars::LongData(keys) => keys.data.iter().copied().map(Key::Number).collect(),
         Scalars::StringData(keys) => keys.data.iter().cloned().map(Key::Text).collect(),
         _ => bail!("{} is neither a number nor a text", column.field_name),

@@ -16,13 +16,14 @@ use holdfast_proto::{
 use holdfast_types::{CollectionSchema, FieldSchema, VectorType, Zone};
 use prost::Message;
 
-use crate::{Options, Stage, infer::UNKNOWN_DIM, report::Observer};
+use crate::{Options, Stage, infer::UNKNOWN_DIM, namespaces, report::Observer};
 
 pub(crate) const TIMEZONE: &str = "timezone";
 
 /// A collection that exists.
 pub(crate) struct Existing {
     pub(crate) id: i64,
+    pub(crate) has_namespaces: bool,
     pub(crate) schema: CollectionSchema,
     pub(crate) properties: Vec<KeyValuePair>,
 }
@@ -47,6 +48,7 @@ pub(crate) async fn find(at: Collection<'_>) -> anyhow::Result<Option<Existing>>
         .await?;
     Ok(Some(Existing {
         id: found.collection_id,
+        has_namespaces: found.schema.as_ref().is_some_and(|it| it.enable_namespace),
         schema: described::schema(&found.schema.unwrap_or_default())?,
         properties: found.properties,
     }))
@@ -198,7 +200,9 @@ pub(crate) fn exported_indexes(
                     .as_ref()
                     .is_some_and(|it| !it.eq_ignore_ascii_case(value))
         };
-        !options.exclude.contains(field) && !params.iter().any(has_other_metric)
+        !options.exclude.contains(field)
+            && !namespaces::is_column(field, options)
+            && !params.iter().any(has_other_metric)
     });
     for (_, field, _) in &mut indexes {
         if let Some(renamed) = options.rename.get(field) {

@@ -11,12 +11,12 @@ use holdfast_types::{
     schema::{ANALYZER_PARAMS, DYNAMIC_FIELD, ENABLE_ANALYZER},
 };
 
-use crate::collection::model_params;
 use crate::{
     Options,
+    collection::model_params,
     kinds::Kind,
     layout::is_left_out,
-    names,
+    names, namespaces,
     profile::{Column, Profile},
     types,
 };
@@ -111,6 +111,13 @@ impl Draft<'_> {
     fn drop_excluded(&mut self) {
         let schema = &mut self.schema;
         let mut gone = self.options.exclude.clone();
+        gone.extend(
+            self.options
+                .rename
+                .keys()
+                .filter(|it| namespaces::is_column(it, self.options))
+                .cloned(),
+        );
         // Programs that remove a column from an export may keep its metadata.
         let filled = schema.fields.iter().filter(|it| !it.is_function_output);
         let names = filled
@@ -143,7 +150,7 @@ impl Draft<'_> {
         let columns = profile
             .columns
             .iter()
-            .filter(|it| !is_left_out(it, options));
+            .filter(|it| !is_left_out(it, options) && !namespaces::is_column(&it.name, options));
         let functions = options.text.len() + options.embed.len();
         let needs_vectors = functions == 0 && !columns.clone().any(types::has_vectors);
         let exported: Vec<String> = self

@@ -17,6 +17,7 @@
 //! | `profile`    | what the values of each column look like                |
 //! | `types`      | the type that holds all values of a column              |
 //! | `names`      | valid names for columns and files                       |
+//! | `namespaces` | which namespace each row goes to                        |
 //! | `infer`      | the schema of a new collection                          |
 //! | `language`   | the analyzer for the language of a column |
 //! | `layout`     | which column fills which field                          |
@@ -37,6 +38,7 @@ mod kinds;
 mod language;
 mod layout;
 mod names;
+mod namespaces;
 mod options;
 mod profile;
 mod report;

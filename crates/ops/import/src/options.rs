@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{bail, ensure};
 use holdfast_row_files::CsvOptions;
+use holdfast_types::Namespace;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -17,6 +18,8 @@ pub struct Options {
     pub collection: Option<String>,
     /// The partition. It is created unless it exists.
     pub partition: Option<String>,
+    /// The namespace of all rows. Without it, a column `$namespace` may name that of each row.
+    pub namespace: Option<String>,
     /// Only infer the schema and check the rows.
     pub dry_run: bool,
     /// If the collection exists, replace it by a new one with only these rows.
@@ -63,6 +66,13 @@ impl Options {
             !self.replace || self.partition.is_none(),
             "--replace replaces the whole collection, so it takes no --partition"
         );
+        if let Some(name) = &self.namespace {
+            Namespace::new(name).map_err(|failure| failure.within("--namespace"))?;
+            ensure!(
+                !self.replace,
+                "--replace replaces the whole collection, so it takes no --namespace"
+            );
+        }
         if let Some(metric) = &self.metric {
             ensure!(
                 ["COSINE", "IP", "L2"].contains(&&*metric.to_uppercase()),

@@ -1,28 +1,25 @@
 //! Profiles the values of each column. All rows are read, so even the last one can change a type.
 
-use std::collections::BTreeSet;
 use std::{
-    collections::{BTreeMap, HashMap, HashSet},
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet, HashMap, HashSet},
     fmt,
     sync::Arc,
 };
 
 use holdfast_proto::json::{read::plain, scalar};
-use holdfast_row_files::vector_as_json;
-use holdfast_row_files::{Cell, Position, Visit, survey};
+use holdfast_row_files::{Cell, Position, Visit, survey, vector_as_json};
 use holdfast_runtime::{MemoryBudget, MemoryKind, Reservation};
 use holdfast_types::Failure;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::language::SAMPLE_BYTES;
 use crate::{
     doubts::{Doubt, vector_path},
-    names::suggests_vectors,
-};
-use crate::{
     files::{Files, Group, with_flags},
     hive::Constants,
     kinds::{self, Kind},
+    language::SAMPLE_BYTES,
+    names::suggests_vectors,
     report::{Observer, Stage},
 };
 
@@ -39,6 +36,15 @@ pub(crate) struct Example {
     pub(crate) place: String,
     /// The beginning of the value.
     pub(crate) text: String,
+}
+
+impl Example {
+    fn new(group: &Group, position: Position, text: &str) -> Self {
+        Self {
+            place: format!("file {}, {position}", group.name),
+            text: text.chars().take(40).collect(),
+        }
+    }
 }
 
 impl fmt::Display for Example {
@@ -236,15 +242,8 @@ impl Profile {
                     next_report = position.row + 1_024;
                     observer(Stage::Reading.at(profile.rows + position.row, None))?;
                 }
-                let text = match cell {
-                    Cell::Untyped(text) | Cell::Text(text) => Some(text.into()),
-                    Cell::Json(text) => plain(text).ok(),
-                    _ => None,
-                };
-                let example = || Example {
-                    place: format!("file {}, {position}", group.name),
-                    text: text.iter().flat_map(|it| it.chars()).take(40).collect(),
-                };
+                let text = text_of(&cell);
+                let example = || Example::new(group, position, text.as_deref().unwrap_or_default());
                 let number = numbers.get(name).copied().unwrap_or(numbers.len());
                 if number == numbers.len() {
                     if number == COLUMNS_MAX || name.len() > NAME_BYTES_MAX {
@@ -293,6 +292,63 @@ impl Profile {
         Ok(profile)
     }
 
+    /// Looks again for duplicates in the columns that have some, this time only among the rows that have the
+    /// same value in the column `scope`.
+    pub(crate) fn find_duplicates_within(
+        &mut self,
+        scope: &str,
+        files: &Files,
+        observer: Observer<'_>,
+    ) -> anyhow::Result<()> {
+        for column in &mut self.columns {
+            let has_numbers = column.has_only(&[Kind::Integer, Kind::LongInteger, Kind::Double]);
+            let Some(keys) = column.keys.as_mut().filter(|it| it.repeated.is_some()) else {
+                continue;
+            };
+            *keys = Distinct::new(&files.budget);
+            for group in &files.groups {
+                let names = [scope, column.name.as_str()];
+                let constants = names.map(|name| {
+                    group
+                        .constants
+                        .iter()
+                        .find(|it| it.0 == name)
+                        .and_then(|it| it.1.clone())
+                });
+                let mut values = constants.clone();
+                let mut row = 0_u64;
+                let mut visit = |position: Position, name: &str, cell: Cell<'_>| {
+                    let Some(at) = names.iter().position(|it| *it == name) else {
+                        return Ok(());
+                    };
+                    if std::mem::replace(&mut row, position.row) != position.row {
+                        values.clone_from(&constants);
+                        if row.is_multiple_of(1_024) {
+                            observer(Stage::Reading.at(row, None))?;
+                        }
+                    }
+                    values[at] = text_of(&cell).map(Cow::into_owned);
+                    if let [Some(scope), Some(key)] = &values {
+                        let digits = scalar::integer(key.trim())
+                            .ok()
+                            .filter(|_| has_numbers)
+                            .map(|it| it.to_string());
+                        let scoped = format!("{scope}\0{}", digits.as_ref().unwrap_or(key));
+                        keys.add(&scoped, None, &|| Example::new(group, position, key));
+                    }
+                    Ok(())
+                };
+                survey(
+                    &files.open(group)?,
+                    &files.csv,
+                    &mut files.memory(),
+                    &mut visit,
+                )?;
+            }
+        }
+        Ok(())
+    }
+
     pub(crate) fn column(&self, name: &str) -> Option<&Column> {
         self.columns.iter().find(|it| it.name == name)
     }
@@ -330,4 +386,12 @@ fn survey_group(
         }
     }
     Ok((rows, constants))
+}
+
+fn text_of<'c>(cell: &Cell<'c>) -> Option<Cow<'c, str>> {
+    match *cell {
+        Cell::Untyped(text) | Cell::Text(text) => Some(text.into()),
+        Cell::Json(text) => plain(text).ok(),
+        _ => None,
+    }
 }

@@ -3,34 +3,38 @@
 use std::sync::Arc;
 
 use anyhow::{Context, ensure};
-use holdfast_client::request;
-use holdfast_client::server::{Collection, Server};
-use holdfast_proto::milvus::milvus::RenameCollectionRequest;
+use holdfast_client::{
+    request,
+    server::{Collection, Server},
+};
 use holdfast_proto::{
     field_data::{absent_column, struct_to_columns, to_column_in},
     kv::{self, pair},
-    milvus::schema::{self as wire, FieldData},
+    milvus::{
+        milvus::RenameCollectionRequest,
+        schema::{self as wire, FieldData},
+    },
     schema::{check_name, to_domain},
 };
 use holdfast_row_files::exported_schema;
 use holdfast_runtime::MemoryBudget;
-use holdfast_types::DataType;
-use holdfast_types::{CollectionSchema, Failure, Zone};
+use holdfast_types::{CollectionSchema, DataType, Failure, Zone, namespace::NAMESPACE_COLUMN};
 use tokio::runtime::Handle;
 
 use crate::{
     Event, Input, Options, Plan, Report, Stage,
     collection::{self, Existing, TIMEZONE},
+    doubts,
     files::{Files, Group},
-    infer,
+    infer, join,
     keys::{self, GIVEN_KEYS},
     layout::{self, Layout},
-    names,
+    names, namespaces,
     profile::Profile,
     report::Observer,
-    write::Writer,
+    types,
+    write::{TEMPORARY, Writer},
 };
-use crate::{doubts, join, types, write::TEMPORARY};
 
 /// Imports files into a collection. Blocks, so call it on a runtime's blocking thread. `observer`
 /// can stop the import by returning a failure.
@@ -66,7 +70,14 @@ pub fn run(
         csv: options.csv()?,
         arrays: None,
         literal_strings: Arc::default(),
-        groups: Group::all(inputs, options.partition.as_deref().unwrap_or_default())?,
+        groups: Group::all(
+            inputs,
+            options
+                .partition
+                .as_deref()
+                .or(options.namespace.as_deref())
+                .unwrap_or_default(),
+        )?,
         columns: Arc::new(
             options
                 .exclude
@@ -90,10 +101,14 @@ pub fn run(
         return Ok(report);
     }
 
-    let target = match existing {
+    let mut target = match existing {
         Some(existing) => existing,
         None => runtime.block_on(collection::create(at, planned.new, options, observer))?,
     };
+    target
+        .schema
+        .fields
+        .extend(planned.schema.field(NAMESPACE_COLUMN).cloned());
     report
         .plan
         .notes
@@ -236,6 +251,10 @@ fn plan(
     };
     let mut profile = Profile::read(files, &may_be_key, &is_vector, observer)?;
     let mut notes = Vec::from_iter(join::join(files, &mut profile)?);
+    let namespace_column = namespaces::find_column(&profile, existing, options)?;
+    if let Some(column) = &namespace_column {
+        profile.find_duplicates_within(column, files, observer)?;
+    }
     let is_export = exported.is_some();
     let indexes = match (&exported, existing) {
         (Some(exported), None) => collection::exported_indexes(exported, options)?,
@@ -256,7 +275,7 @@ fn plan(
     }
     layout::check_columns(&files.groups[0].name, &profile, options, &mut notes)?;
     let mut new = wire::CollectionSchema::default();
-    let (schema, properties) = match existing {
+    let (mut schema, properties) = match existing {
         Some(existing) => {
             if options.analyzer.is_some() || options.model.is_some() {
                 notes.push(
@@ -272,7 +291,21 @@ fn plan(
                 .retain(|it| it.key == TIMEZONE && options.timezone.is_none());
             new.properties
                 .extend(options.timezone.iter().map(|it| pair(TIMEZONE, it)));
-            (to_domain(&new)?, &new.properties)
+            // The files are read by the schema that clients see, which has no stored key.
+            let is_empty_export = std::mem::take(&mut new.enable_namespace) && profile.rows == 0;
+            let schema = to_domain(&new)?;
+            if is_empty_export || namespace_column.is_some() || options.namespace.is_some() {
+                new.enable_namespace = true;
+                for field in &mut new.fields {
+                    field.is_partition_key = false;
+                    field.is_clustering_key = false;
+                }
+                notes.push(
+                    "The collection gets namespaces, so each read and write must name one."
+                        .to_owned(),
+                );
+            }
+            (schema, &new.properties)
         }
     };
     let zone = Handle::current().block_on(collection::zone(at, properties))?;
@@ -295,6 +328,9 @@ fn plan(
     {
         notes.push("This export lists no indexes, so vectors are searched by COSINE. If the source had another metric, give it to --metric.".to_owned());
     }
+    schema
+        .fields
+        .extend(namespace_column.map(|_| holdfast_client::namespaces::column()));
     let layout = Layout::new(&profile, &schema, &zone, options, &mut notes)?;
     files.columns = Arc::new(layout.changed.clone());
     let key = schema.primary();
@@ -384,6 +420,7 @@ fn check_piece(
             absent_column(field, 1)?;
         }
     }
+    namespaces::check_names(&columns)?;
     for data in columns {
         if let Some(parent) = schema.struct_named(&data.field_name) {
             struct_to_columns(data, parent, schema, rows)?;

@@ -19,7 +19,7 @@ use holdfast_proto::{
     },
 };
 use holdfast_row_files::Piece;
-use holdfast_types::FunctionKind;
+use holdfast_types::{FunctionKind, namespace::NAMESPACE_COLUMN};
 use tokio::runtime::Handle;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -205,6 +205,10 @@ other => other,
     /// Whether the collection is known to have all keys of a piece. Rows may have been deleted since an
     /// earlier run, and the user may not be allowed to ask.
     async fn is_stored(&self, piece: &Piece) -> bool {
+        // Asking each namespace of a piece would cost more than writing it again.
+        if self.target.schema.field(NAMESPACE_COLUMN).is_some() {
+            return false;
+        }
         let key = &self.target.schema.primary().name;
         let column = piece.columns.iter().find(|it| it.field_name == *key);
         let Some(Field::Scalars(scalars)) = column.and_then(|it| it.field.as_ref()) else {
@@ -224,6 +228,7 @@ other => other,
         let val = Some(Val::ArrayVal(TemplateArrayValue { data: Some(keys) }));
         let query = request!(QueryRequest, self.at,
             expr: format!("{key} in {{keys}}"),
+            namespace: self.options.namespace.clone(),
             expr_template_values: HashMap::from([("keys".to_owned(), TemplateValue { val })]),
         );
         let found = described::count(self.at.server, query).await;
@@ -240,6 +245,7 @@ other => other,
         let insert = request!(InsertRequest, self.at,
             base: Some(restored_rows()),
             partition_name: self.options.partition.clone().unwrap_or_default(),
+            namespace: self.options.namespace.clone(),
             fields_data: piece.columns,
             num_rows: rows,
         );

@@ -9,6 +9,7 @@ mod plan;
 use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::{Context, bail, ensure};
+use holdfast_admin::http;
 use reqwest::Method;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
@@ -94,7 +95,9 @@ async fn check_others(set: &Set, pod: &Pod) -> anyhow::Result<()> {
     }
     for other in set.pods.iter().filter(|other| other.uid != pod.uid) {
         if let Some(address) = other.http_address {
-            let answer = holdfast_admin::http::check(address, true).await;
+            // The certificate is not verified, because it need not name the address of the pod.
+            let client = http::HttpClient::new(&Default::default())?;
+            let answer = http::check(&client, address, true).await;
             answer.with_context(|| {
                 format!(
                     "{} allows no restart; see `holdfast ctl status`",

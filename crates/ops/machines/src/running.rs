@@ -104,7 +104,7 @@ impl RunningCluster {
     /// Fails with the reason unless a machine is ready for clients.
     pub(crate) async fn check_ready(&self, machine: &Machine) -> anyhow::Result<()> {
         let client = self.client.status_client().await?;
-        let answer = http::check_with(&client, machine.address(HTTP_PORT), false).await;
+        let answer = http::check(&client, machine.address(HTTP_PORT), false).await;
         answer
             .map(drop)
             .with_context(|| format!("see `journalctl -u holdfast` on {}", machine.host))

@@ -33,6 +33,8 @@ interface Session {
 interface Target {
   dbName: string;
   collectionName: string;
+  /** The namespace whose rows a page shows. */
+  namespace?: string;
 }
 
 interface Pair {
@@ -59,6 +61,7 @@ interface Schema {
   fields: Pick<Field, "name" | "type" | "primaryKey" | "nullable" | "isFunctionOutput">[];
   structFields: { name: string; fields: Schema["fields"] }[];
   enableDynamicField: boolean;
+  enableNamespace?: boolean;
 }
 
 interface Description extends Schema {
@@ -176,7 +179,7 @@ interface TaskReport {
   restored: { database: string; name: string; rows: number; previous?: string }[];
   damage: string[];
   notes: string[];
-  rows: { deleted: number; changed: number; unchanged: number };
+  rows: { deleted: number; changed: number; unchanged: number; added?: number; undo_at_utc?: string };
   history: Timeline;
   dropped: DroppedCollection[];
 }

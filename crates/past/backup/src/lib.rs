@@ -63,6 +63,6 @@ pub use layout::{MARKER, OBJECTS};
 pub use location::{Lifecycle, Location, OpenLocation};
 pub use own::OwnBackups;
 pub use progress::Progress;
-pub use restore::{Placement, RestoreTarget};
+pub use restore::{BackedUpPart, Placement, RestoreTarget};
 pub use transition::StorageClass;
 pub use verify::Findings;

@@ -13,16 +13,16 @@ use std::{
 
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_meta::{
-    Catalog, CollectionMeta, CollectionState, IndexMeta, LoadSpec, PartitionMeta, SegmentIndex,
-    band_above_keys,
+    Catalog, CollectionMeta, CollectionState, FormatLevel, IndexMeta, LoadSpec, PartitionMeta,
+    SegmentIndex, band_above_keys,
 };
 use holdfast_storage::{
     IndexEntry, Manifest, Manifests, NextManifest, ObjectInfo, ObjectPath, SegmentEntry, Store,
     Uncommitted,
 };
 use holdfast_types::{
-    ChannelId, Code, CollectionId, Failure, IndexId, Lsn, PartitionId, SegmentId, ShardId,
-    Timestamp,
+    ChannelId, Code, CollectionId, Failure, IndexId, Lsn, Namespace, PartitionId, SegmentId,
+    ShardId, Timestamp,
 };
 
 use crate::{
@@ -50,6 +50,20 @@ pub struct Placement {
     pub shards: Vec<(ChannelId, Lsn)>,
     /// The present time.
     pub now: Timestamp,
+}
+
+/// The segments of a collection in a backup that a restore needs.
+pub struct BackedUpPart<'b> {
+    backup: &'b Backup,
+    meta: &'b CollectionMeta,
+    manifests: Vec<Option<Manifest>>,
+}
+
+impl BackedUpPart<'_> {
+    /// The objects of the segments.
+    pub fn objects(&self) -> impl Iterator<Item = &ObjectInfo> {
+        self.manifests.iter().flatten().flat_map(Manifest::objects)
+    }
 }
 
 /// A collection at one timestamp, from which a new one is created.
@@ -154,29 +168,74 @@ impl Location {
         placement: &Placement,
         progress: &Progress,
     ) -> Result<CollectionMeta, Failure> {
-        let meta = &collection.meta;
-
-        let within = |f: Failure| f.within(format_args!("restoring collection {}", meta.name));
-        let manifests = self.manifests(collection).await.into_iter();
-        let manifests: Vec<_> = manifests.collect::<Result<_, _>>().map_err(within)?;
-
-        backup
-            .unwrap_keys(&manifests, target.manifests.store().keys())
+        let part = self
+            .part(backup, collection, None, target.manifests.store())
             .await
-            .map_err(within)?;
+            .map_err(|failure| restoring(&collection.meta, failure))?;
+        self.restore_part(&part, target, placement, progress).await
+    }
 
+    /// Selects all segments of a collection, or, without their indexes, those that may have rows of
+    /// `namespace`. `store` gets their keys.
+    ///
+    /// # Errors
+    /// `Corrupt` if a manifest is damaged; `Locked`; or the location is unreachable.
+    pub async fn part<'b>(
+        &self,
+        backup: &'b Backup,
+        collection: &'b BackedUpCollection,
+        namespace: Option<&Namespace>,
+        store: &Store,
+    ) -> Result<BackedUpPart<'b>, Failure> {
+        let manifests = self.manifests(collection).await.into_iter();
+        let mut manifests: Vec<_> = manifests.collect::<Result<_, _>>()?;
+        backup.unwrap_keys(&manifests, store.keys()).await?;
+        if let Some(namespace) = namespace {
+            for slot in &mut manifests {
+                let Some(manifest) = slot else { continue };
+                for mut segment in std::mem::take(&mut manifest.segments) {
+                    segment.indexes.clear();
+                    let bounds = store.bounds(&segment).await?.into_owned();
+                    if namespace.overlaps(&bounds.pk_min, &bounds.pk_max) {
+                        manifest.segments.push(segment);
+                    }
+                }
+                slot.take_if(|it| it.segments.is_empty());
+            }
+        }
+        Ok(BackedUpPart {
+            backup,
+            meta: &collection.meta,
+            manifests,
+        })
+    }
+
+    /// Like [`Self::restore`], with only the segments of `part`.
+    ///
+    /// # Errors
+    /// As [`Self::restore`].
+    pub async fn restore_part(
+        &self,
+        part: &BackedUpPart<'_>,
+        target: &RestoreTarget,
+        placement: &Placement,
+        progress: &Progress,
+    ) -> Result<CollectionMeta, Failure> {
         let source = Source {
-            meta,
-            manifests: &manifests,
-            ts: backup.ts,
-            next_id: backup.next_id,
+            meta: part.meta,
+            manifests: &part.manifests,
+            ts: part.backup.ts,
+            next_id: part.backup.next_id,
             files: if self.kept_in.is_some() {
                 Files::Shared
             } else {
                 Files::Copied(self, progress)
             },
         };
-        target.restore(source, placement).await.map_err(within)
+        target
+            .restore(source, placement)
+            .await
+            .map_err(|failure| restoring(part.meta, failure))
     }
 
     async fn restore_objects(
@@ -242,6 +301,7 @@ impl RestoreTarget {
         placement: &Placement,
     ) -> Result<CollectionMeta, Failure> {
         let meta = source.meta;
+        check_level(source, self.catalog.snapshot().format_level())?;
         // A generated key that already exists in the collection would overwrite its row.
         let generates_keys = meta.moment.is_none() && meta.schema.fields.iter().any(|f| f.auto_id);
         let floor = if generates_keys {
@@ -514,6 +574,32 @@ impl NewIds {
             ..old.clone()
         }
     }
+}
+
+fn restoring(meta: &CollectionMeta, failure: Failure) -> Failure {
+    failure.within(format_args!("restoring collection {}", meta.name))
+}
+
+/// Refuses a collection whose formats may not be written to a store of this level.
+fn check_level(source: Source<'_>, level: FormatLevel) -> Result<(), Failure> {
+    if level >= FormatLevel::V4 {
+        return Ok(());
+    }
+    let what = if source.meta.schema.has_namespaces() {
+        "namespaces"
+    } else if source
+        .manifests
+        .iter()
+        .flatten()
+        .any(Manifest::has_placed_segments)
+    {
+        "segments that are divided by vector"
+    } else {
+        return Ok(());
+    };
+    Err(Failure::invalid(format!(
+        "it has {what}, which need format level 4, and this store has level {level}: run `holdfast upgrade finish` first"
+    )))
 }
 
 /// Names the objects of a segment after its ids, and returns what has to be copied for that.

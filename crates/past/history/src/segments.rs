@@ -10,7 +10,7 @@ use holdfast_segment::{
     GrowingSegment, SealPlan, SealedRows, SegmentFile, SegmentFiles, SegmentSize,
 };
 use holdfast_storage::{Bounds, FileEntry, SegmentEntry, Store};
-use holdfast_types::{Failure, Lsn, SegmentId, Timestamp};
+use holdfast_types::{Failure, Lsn, Sector, SegmentId, Timestamp};
 
 /// Number of copies of the rows in memory while a segment is written: the sorted columns, and the
 /// files built from them.
@@ -124,6 +124,8 @@ impl SegmentWriter<'_> {
                     clustering_run: None,
                     created: Timestamp::from_unix_ms(self.clock.unix_ms()),
                     retired_at: None,
+                    sector: Sector::ROOT,
+                    first_delete: None,
                 };
                 stored.entries.push(entry.in_partitions(partitions));
             }

@@ -273,6 +273,9 @@ impl Seeder<'_> {
         // This site may become the primary of one that runs the older release.
         let level = FormatLevel::from_number(sent_level(reply.format_level))?;
         self.catalog.adopt_format_level(level).await?;
+        if !reply.defers_erasure {
+            self.catalog.stop_deferring_erasure().await?;
+        }
         self.catalog.skip_ids_of_primary(reply.next_id).await?;
         self.catalog
             .update_topology_in(&**self.meta, |_| Ok(ours.clone()))

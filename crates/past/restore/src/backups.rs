@@ -12,7 +12,7 @@
 //! | `branch`  | writable copies that share files                         |
 //! | `past`    | restoring to a moment, and what was dropped              |
 //! | `hidden`  | branches that answer reads of the past                   |
-//! | `rows`    | restoring some rows to a moment                          |
+//! | `rows`    | restoring some rows, or a namespace                          |
 //! | `sources` | the databases that the rows of a task come from          |
 //! | `snapshots` | Milvus's snapshots, as backups in the own store        |
 //! | `schedules` | the loop that starts the jobs of schedules             |
@@ -51,11 +51,13 @@ use holdfast_types::{
     backup::{BackupReport, BackupTask},
 };
 
-pub(crate) use self::hidden::Moments;
-pub(crate) use self::inspect::{Inspected, Inspections};
 use self::restore::Destination;
-pub(crate) use self::state::{PinnedState, Selection, select};
 pub use self::users::{restore_users, users_of};
+pub(crate) use self::{
+    hidden::Moments,
+    inspect::{Inspected, Inspections},
+    state::{PinnedState, Selection, select},
+};
 use crate::RestoreService;
 
 impl RestoreService {
@@ -103,6 +105,9 @@ impl RestoreService {
             BackupTask::RestoreRows(restore) => {
                 Box::pin(self.restore_rows(restore, progress, claim)).await
             }
+            BackupTask::RestoreNamespace(restore) => {
+                Box::pin(self.restore_namespace(restore, progress, claim)).await
+            }
             BackupTask::UndoDelete(undo) => Box::pin(self.undo_delete(undo, progress, claim)).await,
             BackupTask::ListDropped { database } => {
                 Box::pin(self.list_dropped(database.as_deref())).await
@@ -146,6 +151,7 @@ impl RestoreService {
             BackupTask::Branch(_)
             | BackupTask::RestoreAt(_)
             | BackupTask::RestoreSnapshot(_)
+            | BackupTask::RestoreNamespace(_)
             | BackupTask::RestoreDropped { .. } => self.remove_remains_of_branch().await,
             BackupTask::Create(new) => self.abandon_backup(&new.backup).await,
             BackupTask::List { .. }
@@ -175,9 +181,9 @@ pub(crate) fn after_cancel(task: &BackupTask) -> &'static str {
         BackupTask::Create(_) => {
             "cancelled; what was copied stays for the next attempt, until a backup is deleted there"
         }
-        BackupTask::RestoreRows(_) | BackupTask::UndoDelete(_) => {
-            "cancelled; rows that were restored already stay"
-        }
+        BackupTask::RestoreRows(_)
+        | BackupTask::RestoreNamespace(_)
+        | BackupTask::UndoDelete(_) => "cancelled; rows that were restored already stay",
         BackupTask::Restore(_) | BackupTask::RestoreAt(_) | BackupTask::RestoreDropped { .. } => {
             "cancelled; collections that had got their names already stay, and everything else that was copied is removed"
         }

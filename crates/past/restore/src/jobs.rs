@@ -45,7 +45,7 @@ impl RestoreService {
     ///
     /// # Errors
     /// This site is not a primary, too many tasks wait, or the metadata store is unreachable.
-    pub async fn start_backup_task(&self, mut task: BackupTask) -> Result<BackupJob, Failure> {
+    pub async fn start_backup_task(&self, task: BackupTask) -> Result<BackupJob, Failure> {
         if let Some(read) = self.read_backups(&task).await {
             let answer = BackupJob {
                 id: self.hlc.next().0,
@@ -69,18 +69,24 @@ impl RestoreService {
         let mut jobs = catalog.jobs().await?;
         jobs.retain(|job| !job.has_ended() && matches!(job.work, Work::Backup(..)));
         for job in &mut jobs {
-            if let Work::Backup(BackupTask::RestoreRows(it), _) = &mut job.work {
-                self.parts.store.keys().reveal(&mut it.filter).await;
+            if let Work::Backup(task, _) = &mut job.work {
+                for text in task.row_texts() {
+                    self.parts.store.keys().reveal(text).await;
+                }
             }
         }
         let is_same = |job: &&Job| matches!(&job.work, Work::Backup(its, _) if *its == task);
         if let Some(same) = jobs.iter().find(is_same) {
             return self.backup_job_of(same.id, Some(same)).await;
         }
-        if let BackupTask::RestoreRows(it) = &mut task {
-            it.filter = self.conceal(&it.database, &it.filter).await?;
+        self.check_namespace_of(&task)?;
+        let mut work = Work::Backup(task, Progress::new(None).now());
+        let database = work.database().unwrap_or_default().to_owned();
+        if let Work::Backup(task, _) = &mut work {
+            for text in task.row_texts() {
+                *text = self.conceal(&database, text).await?;
+            }
         }
-        let work = Work::Backup(task, Progress::new(None).now());
         jobs.retain(|job| job.work.kind() == work.kind() && job.work.database() == work.database());
         if jobs.len() >= UNFINISHED_MAX {
             let full = format!(
@@ -196,7 +202,12 @@ impl Executor for RestoreService {
         let may_quote_rows = failure.code != Code::Locked
             && matches!(
                 job.work,
-                Work::Backup(BackupTask::RestoreRows(_) | BackupTask::UndoDelete(_), _)
+                Work::Backup(
+                    BackupTask::RestoreRows(_)
+                        | BackupTask::RestoreNamespace(_)
+                        | BackupTask::UndoDelete(_),
+                    _
+                )
             );
         let error = if may_quote_rows {
             logged(failure)

@@ -24,7 +24,7 @@ pub fn differences(before: Option<&CollectionMeta>, after: Option<&CollectionMet
     let has = parts_of(after);
     found.extend(had.difference(&has).map(|part| format!("{part} dropped")));
     found.extend(has.difference(&had).map(|part| format!("{part} added")));
-    for field in &after.schema.fields {
+    for field in after.schema.visible_fields() {
         let mut old = before.schema.fields.iter();
         if old.any(|old| old.id == field.id && old != field) {
             found.push(format!("field {} altered", field.name));
@@ -60,7 +60,7 @@ fn parts_of(meta: &CollectionMeta) -> BTreeSet<String> {
             .iter()
             .map(|p| format!("partition {}", p.name)),
     );
-    parts.extend(schema.fields.iter().map(|f| format!("field {}", f.name)));
+    parts.extend(schema.visible_fields().map(|f| format!("field {}", f.name)));
     parts.extend(
         schema
             .functions

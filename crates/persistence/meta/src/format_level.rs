@@ -18,6 +18,8 @@ use crate::{Expect, MetaError, MetaStore, Txn, envelope, keys};
 
 /// Length of the identity of a cluster.
 pub const CLUSTER_ID_BYTES: usize = 16;
+/// The byte that follows the level in a store that defers erasure.
+const DEFERS_ERASURE: u8 = 1;
 
 /// Which formats may be written to a store. Once the store has data, its level only rises.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,7 +43,10 @@ impl FormatLevel {
     /// All levels that this release knows, the lowest first.
     const ALL: [Self; 4] = [Self::V1, Self::V2, Self::V3, Self::V4];
     /// The features that need the newest level, as `holdfast upgrade status` lists them.
-    pub const NEW_FEATURES: [&str; 3] = [
+    pub const NEW_FEATURES: [&str; 6] = [
+        "collections with namespaces",
+        "shards that are divided by vector",
+        "the property collection.erase_after",
         "a new timeline each time that a site is seeded",
         "archive and history files that name their server",
         "the scrub's report of a lost recovery window",
@@ -90,7 +95,7 @@ impl FormatLevel {
         Self::from_number(u32::from_le_bytes(*number))
     }
 
-    /// The value of [`keys::FORMAT_LEVEL`].
+    /// The value of [`keys::FORMAT_LEVEL`] in a store that does not defer erasure.
     pub(crate) fn encode(self) -> Bytes {
         envelope::seal(keys::FORMAT_LEVEL, &self.number().to_le_bytes())
     }
@@ -99,10 +104,15 @@ impl FormatLevel {
     /// has used, because each begins by creating the cluster's identity or the default database.
     #[must_use]
     pub fn for_new_store() -> Txn {
+        let mut payload = Self::NEWEST.number().to_le_bytes().to_vec();
+        payload.push(DEFERS_ERASURE);
         Txn::new()
             .expect(keys::CLUSTER_ID, Expect::Absent)
             .expect(keys::CATALOG, Expect::PrefixAbsent)
-            .put(keys::FORMAT_LEVEL, Self::NEWEST.encode())
+            .put(
+                keys::FORMAT_LEVEL,
+                envelope::seal(keys::FORMAT_LEVEL, &payload),
+            )
     }
 
     /// The value of [`keys::CLUSTER_ID`] at this level. Above level 1 a zero follows the identity, so
@@ -121,6 +131,17 @@ impl fmt::Display for FormatLevel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.number().fmt(f)
     }
+}
+
+/// Whether a store with this value at [`keys::FORMAT_LEVEL`] lets a few dead rows wait longer for
+/// their erasure. Only a new store does: the operator of an upgraded one may have promised its
+/// deadline to others.
+pub(crate) fn defers_erasure(value: Option<&Bytes>) -> Result<bool, MetaError> {
+    let Some(value) = value else {
+        return Ok(false);
+    };
+    let payload = envelope::open(keys::FORMAT_LEVEL, value)?;
+    Ok(payload.get(size_of::<u32>()) == Some(&DEFERS_ERASURE))
 }
 
 /// The identity in a value of [`keys::CLUSTER_ID`] of any level; `None` if it is damaged.

@@ -4,10 +4,14 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use holdfast_types::{
     Bm25Params, ChannelId, CollectionId, CollectionSchema, DataType, DatabaseId, Failure, FieldId,
-    IndexId, Metric, MinHashParams, PartitionId, PinnedSegments, Pk, ShardId, Timestamp,
+    IndexId, Metric, MinHashParams, Namespace, PartitionId, PinnedSegments, Pk, ShardId, Timestamp,
+    namespace::{hash_of_name, name_of_key},
 };
 
-use crate::groups::DEFAULT_RESOURCE_GROUP;
+use crate::{
+    groups::DEFAULT_RESOURCE_GROUP,
+    property::{Defaults, NAMESPACE_SHARDING, is_on},
+};
 
 /// Name of the database that always exists.
 pub const DEFAULT_DATABASE: &str = "default";
@@ -86,6 +90,8 @@ pub struct CollectionMeta {
     /// For a hidden branch, the collection and timestamp that it shows. Such a branch only answers
     /// reads of the past: it has no name, is not listed, and is not in the recovery window.
     pub moment: Option<Moment>,
+    /// What holds unless a property says otherwise.
+    pub defaults: Defaults,
 }
 
 /// A collection at a timestamp of the past.
@@ -179,14 +185,39 @@ impl CollectionMeta {
             .map(move |index| ShardId { collection, index })
     }
 
-    /// The shard that has all rows of a key.
+    /// The shard that has all rows of a key. With namespaces, that is a stored key.
     ///
     /// # Panics
     /// If there are more shards than a `u32` can number, which no collection has.
     #[must_use]
     pub fn shard_of(&self, key: &Pk) -> u32 {
+        let name = match key {
+            Pk::Str(stored) if self.shards_by_namespace() => name_of_key(stored),
+            Pk::Str(_) | Pk::Int(_) => None,
+        };
+        let hash = name.map_or_else(
+            || key.stable_hash(),
+            |name| hash_of_name(name.as_bytes()).into(),
+        );
         let shards = self.shards.len().max(1) as u64;
-        u32::try_from(key.stable_hash() % shards).expect("shards are numbered by a u32")
+        u32::try_from(hash % shards).expect("shards are numbered by a u32")
+    }
+
+    /// The shard that has all rows of a namespace. `None` if they are spread by key.
+    #[must_use]
+    pub fn shard_of_namespace(&self, namespace: &Namespace) -> Option<u32> {
+        self.shards_by_namespace()
+            .then(|| namespace.stable_hash() % self.shards.len().max(1) as u32)
+    }
+
+    /// Whether the collection has namespaces, and keeps each in one shard.
+    #[must_use]
+    pub fn shards_by_namespace(&self) -> bool {
+        self.schema.has_namespaces()
+            && self
+                .properties
+                .get(NAMESPACE_SHARDING)
+                .is_none_or(|it| is_on(it))
     }
 }
 

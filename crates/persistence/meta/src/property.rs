@@ -33,6 +33,8 @@ pub const LARGE_TOP_K: &str = "large_topk";
 /// Collection property: in filters, a missing JSON key differs from every value, instead of being
 /// unknown.
 pub const MISSING_KEYS_DIFFER: &str = "filter.missing_keys_differ";
+/// Collection property: with `false`, the rows of a namespace are spread over all shards by key.
+pub const NAMESPACE_SHARDING: &str = "namespace.sharding.enabled";
 /// Collection property: the default recall target of searches.
 pub const RECALL: &str = "search.recall";
 /// Collection property: the time to live of all rows, in seconds.
@@ -48,6 +50,29 @@ pub const SKIP_LOAD: &str = "field.skipLoad";
 pub const COLLECTIONS_MAX: &str = "database.max.collections";
 /// Collection property: the collection's own recovery window.
 pub const WINDOW: &str = "recovery.window";
+/// Collection property: whether merges divide large shards by vector.
+pub const DIVIDE_BY_VECTOR: &str = "collection.divide_by_vector";
+/// Collection property: how long deleted rows may stay in a segment, however few they are.
+pub const ERASE_AFTER: &str = "collection.erase_after";
+/// Maximum [`ERASE_AFTER`]: a hundred years.
+const ERASE_AFTER_MAX: Duration = Duration::from_secs(3_155_760_000);
+
+/// The defaults that a collection got from its store when it was created. They stay with it through
+/// upgrades, backups and restores, and clients don't see them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Defaults {
+    /// The default of [`DIVIDE_BY_VECTOR`].
+    pub divides_by_vector: bool,
+    /// Whether a few dead rows in a large segment may wait longer for their erasure.
+    pub defers_erasure: bool,
+}
+
+/// The duration in a value of [`ERASE_AFTER`], if it is valid.
+#[must_use]
+pub fn parse_erase_after(value: &str) -> Option<Duration> {
+    let after = humantime::parse_duration(value).ok();
+    after.filter(|after| (Duration::from_secs(1)..=ERASE_AFTER_MAX).contains(after))
+}
 
 /// Whether the text means "yes", in any spelling that clients use.
 #[must_use]
@@ -84,6 +109,19 @@ pub fn parse_recall(value: &str) -> Option<f32> {
 }
 
 impl CollectionMeta {
+    /// Whether merges divide the collection's large shards by vector.
+    #[must_use]
+    pub fn divides_by_vector(&self) -> bool {
+        let own = self.properties.get(DIVIDE_BY_VECTOR);
+        own.map_or(self.defaults.divides_by_vector, |value| is_on(value))
+    }
+
+    /// The collection's own deadline for erasure, if it has one.
+    #[must_use]
+    pub fn erase_after(&self) -> Option<Duration> {
+        parse_erase_after(self.properties.get(ERASE_AFTER)?)
+    }
+
     /// The zone in which times are read and shown.
     #[must_use]
     pub fn zone(&self) -> Zone {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use holdfast_crypto::{Damaged, Header, plain_size};
 use holdfast_proto::persisted::manifest as wire;
 use holdfast_types::{
-    CollectionId, Epoch, FieldId, FileRole, IndexId, Lsn, ManifestVersion, PartitionId, Pk,
+    CollectionId, Epoch, FieldId, FileRole, IndexId, Lsn, ManifestVersion, PartitionId, Pk, Sector,
     SegmentId, ShardId, TimeDeciles, Timestamp,
 };
 use prost::Message;
@@ -30,6 +30,8 @@ const MIXED_VERSION: u32 = 3;
 const REPLACING_VERSION: u32 = 4;
 /// The version of a manifest of an encrypted database.
 const ENCRYPTED_VERSION: u32 = 5;
+/// The version of a manifest that [has placed segments](Manifest::has_placed_segments).
+const PLACED_VERSION: u32 = 6;
 
 /// Which manifest of a shard is the newest.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,6 +46,7 @@ pub(crate) struct Pointer {
 pub fn encode_manifest(manifest: &Manifest) -> Bytes {
     let message = manifest_to_wire(manifest).encode_to_vec();
     let version = match manifest.ancestors().is_empty() {
+        _ if manifest.has_placed_segments() => PLACED_VERSION,
         _ if manifest.is_encrypted() || !manifest.parked.is_empty() => ENCRYPTED_VERSION,
         _ if manifest.has_replacements() => REPLACING_VERSION,
         _ if manifest.has_mixed_segments() => MIXED_VERSION,
@@ -59,8 +62,8 @@ pub fn encode_manifest(manifest: &Manifest) -> Bytes {
 /// A message that says what is wrong.
 pub fn decode_manifest(bytes: &Bytes) -> Result<Manifest, String> {
     let version = match envelope::claimed_version(bytes) {
-        Some(version @ FORMAT_VERSION..=REPLACING_VERSION) => version,
-        _ => ENCRYPTED_VERSION,
+        Some(version @ FORMAT_VERSION..=ENCRYPTED_VERSION) => version,
+        _ => PLACED_VERSION,
     };
     let payload = envelope::open(MANIFEST_MAGIC, version, bytes)?;
     let message = wire::Manifest::decode(payload).map_err(|e| e.to_string())?;
@@ -228,6 +231,8 @@ pub(crate) fn segment_to_wire(segment: &SegmentEntry) -> wire::Segment {
         indexes,
         level,
         clustering_run,
+        sector,
+        first_delete,
         retired_at,
         created,
     } = segment;
@@ -261,6 +266,8 @@ pub(crate) fn segment_to_wire(segment: &SegmentEntry) -> wire::Segment {
         indexes: indexes.iter().map(index_to_wire).collect(),
         level: *level,
         clustering_run: clustering_run.map(|id| id.0),
+        sector: (*sector != Sector::ROOT).then(|| sector.number()),
+        first_delete: first_delete.map(|ts| ts.0),
         retired_at: retired_at.map(|ts| ts.0),
         times,
         created: created.0,
@@ -284,6 +291,8 @@ pub(crate) fn segment_from_wire(message: wire::Segment) -> Result<SegmentEntry, 
         indexes,
         level,
         clustering_run,
+        sector,
+        first_delete,
         retired_at,
         times,
         created,
@@ -316,6 +325,10 @@ pub(crate) fn segment_from_wire(message: wire::Segment) -> Result<SegmentEntry, 
         indexes: all(indexes, index_from_wire)?,
         level,
         clustering_run: clustering_run.map(SegmentId),
+        sector: sector
+            .map_or(Some(Sector::ROOT), Sector::from_number)
+            .ok_or("the sector of a segment is invalid")?,
+        first_delete: first_delete.map(Timestamp),
         retired_at: retired_at.map(Timestamp),
         created: Timestamp(created),
     })
@@ -374,6 +387,8 @@ fn file_to_wire(file: &FileEntry) -> wire::File {
             FileRole::Vector(field) => Role::Vector(field.0),
             FileRole::Keys => Role::Keys(wire::Unit {}),
             FileRole::Deletes => Role::Deletes(wire::Unit {}),
+            FileRole::Namespaces => Role::Namespaces(wire::Unit {}),
+            FileRole::Centroids => Role::Centroids(wire::Unit {}),
         }),
         object: Some(object_to_wire(object)),
     }
@@ -388,6 +403,8 @@ fn file_from_wire(message: wire::File) -> Result<FileEntry, String> {
             Role::Vector(field) => FileRole::Vector(FieldId(field)),
             Role::Keys(wire::Unit {}) => FileRole::Keys,
             Role::Deletes(wire::Unit {}) => FileRole::Deletes,
+            Role::Namespaces(wire::Unit {}) => FileRole::Namespaces,
+            Role::Centroids(wire::Unit {}) => FileRole::Centroids,
         },
         object: object_from_wire(object)?,
     })

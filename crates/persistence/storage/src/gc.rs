@@ -21,6 +21,7 @@ use crate::{ObjectPath, paths::ObjectName};
 
 mod collector;
 mod pins;
+mod row_files;
 
 pub use collector::{Collector, Now, Policy, Reclaimed, Report};
 pub use pins::{Pin, Pins};
@@ -54,7 +55,7 @@ pub type Condemned = HashMap<ObjectPath, Duration>;
 /// The result of one pass.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// Objects to delete, in this order: unreachable twice, a grace time apart.
+    /// Objects to delete: unreachable twice, a grace time apart.
     pub delete: Vec<ObjectPath>,
     /// Unreachable objects whose grace time has not passed yet.
     pub condemned: Condemned,

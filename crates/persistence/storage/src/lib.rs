@@ -75,7 +75,7 @@ pub use manifest::{
     Bounds, DeleteLogEntry, FileEntry, IndexEntry, Manifest, Previous, SegmentEntry, StoredBounds,
 };
 pub use manifests::{CommitError, ManifestEvent, Manifests, NextManifest};
-pub use map::{Prefetcher, copied_file_bytes, is_damaged};
+pub use map::{Prefetcher, copied_file_bytes, is_any_damaged, is_damaged};
 pub use mirror::{Mirror, MirroredStore};
 pub use paths::ObjectPath;
 pub use store::{Digest, ObjectInfo, Readers, Store};

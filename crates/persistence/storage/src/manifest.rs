@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_types::{
-    CollectionId, Epoch, FieldId, FileRole, IndexId, Lsn, ManifestVersion, PartitionId, SegmentId,
-    ShardId, Timestamp,
+    CollectionId, Epoch, FieldId, FileRole, IndexId, Lsn, ManifestVersion, PartitionId, Sector,
+    SegmentId, ShardId, Timestamp,
 };
 
 use crate::{ObjectInfo, ObjectPath, parked::ParkedEntry, paths};
@@ -86,9 +86,14 @@ pub struct SegmentEntry {
     pub indexes: Vec<IndexEntry>,
     /// 0 after a flush; each merge adds one.
     pub level: u32,
-    /// Identifies the merge that split rows into several segments by the clustering key. All of
+    /// Identifies the merge that split rows into segments by the clustering key, by namespace or
+    /// by vector. All of
     /// these segments have the id of the first one here.
     pub clustering_run: Option<SegmentId>,
+    /// The sector into which a merge has placed the rows by their vectors or namespaces.
+    pub sector: Sector,
+    /// No dead row of the segment was deleted before this. `None` if it has none, or that is not known.
+    pub first_delete: Option<Timestamp>,
     /// When the segment was written.
     pub created: Timestamp,
     /// Set if a merge has moved the segment's live rows away: the timestamp at which the last of
@@ -224,6 +229,16 @@ impl Manifest {
         })
     }
 
+    /// Whether a segment has namespaces, or was placed by its vectors.
+    #[must_use]
+    pub fn has_placed_segments(&self) -> bool {
+        self.segments.iter().any(|segment| {
+            segment.sector != Sector::ROOT
+                || segment.file(FileRole::Namespaces).is_some()
+                || segment.file(FileRole::Centroids).is_some()
+        })
+    }
+
     /// Whether the manifest names an encrypted object.
     #[must_use]
     pub fn is_encrypted(&self) -> bool {
@@ -248,6 +263,12 @@ impl SegmentEntry {
     #[must_use]
     pub fn live_rows(&self) -> u64 {
         self.rows.saturating_sub(self.deleted_rows)
+    }
+
+    /// The segment's file with this role.
+    #[must_use]
+    pub fn file(&self, role: FileRole) -> Option<&FileEntry> {
+        self.files.iter().find(|file| file.role == role)
     }
 
     /// Whether the segment has rows of several partitions.
@@ -309,12 +330,14 @@ impl SegmentEntry {
         self.retired_at.is_some_and(|retired| retired <= at)
     }
 
-    /// Replaces the segment's Deletes file by `object`, which marks `deleted_rows` rows.
+    /// Replaces the segment's Deletes file by `object`, which marks `deleted_rows` rows. The first
+    /// delete is unknown afterwards.
     pub fn set_deletes(&mut self, object: ObjectInfo, deleted_rows: u64) {
         let role = FileRole::Deletes;
         self.files.retain(|file| file.role != role);
         self.files.push(FileEntry { role, object });
         self.deleted_rows = deleted_rows;
+        self.first_delete = None;
         self.bytes = self.files.iter().map(|file| file.object.size).sum();
     }
 

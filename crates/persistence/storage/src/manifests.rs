@@ -23,12 +23,14 @@ use crate::{
 
 mod announced;
 mod branch;
+mod bulk;
 mod error;
 pub mod found;
 mod moves;
 mod recent;
 mod watch;
 
+pub use bulk::BULK_READS;
 pub use error::{CommitError, LoadError};
 pub use watch::ManifestEvent;
 
@@ -108,6 +110,8 @@ pub struct Manifests {
     store: Arc<Store>,
     recent: Mutex<recent::RecentManifests>,
     commit_locks: Vec<tokio::sync::Mutex<()>>,
+    /// Limits the reads of all passes over many shards together.
+    bulk_reads: tokio::sync::Semaphore,
 }
 
 /// A pointer as it was read, to be compared when it is moved.
@@ -121,6 +125,7 @@ impl Manifests {
     #[must_use]
     pub fn new(meta: Arc<dyn MetaStore>, store: Arc<Store>) -> Self {
         Self {
+            bulk_reads: tokio::sync::Semaphore::new(BULK_READS),
             meta,
             store,
             recent: Mutex::default(),

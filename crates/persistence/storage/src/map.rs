@@ -215,13 +215,19 @@ fn read_through(file: &File, range: Range<u64>, mut each: impl FnMut(&[u8])) -> 
 /// from them may be used.
 #[must_use]
 pub fn is_damaged(bytes: &[u8]) -> bool {
-    // Everything read from the bytes was read before this check.
-    fence(SeqCst);
-    if DAMAGED.load(SeqCst) == 0 {
+    if !is_any_damaged() {
         return false;
     }
     let address = bytes.as_ptr() as usize;
     Entry::of(address).is_some_and(|entry| entry.damaged.load(SeqCst))
+}
+
+/// Whether any mapped file has lost a page. If not, no file [is damaged](is_damaged).
+#[must_use]
+pub fn is_any_damaged() -> bool {
+    // Everything that was read from mapped files was read before this check.
+    fence(SeqCst);
+    DAMAGED.load(SeqCst) > 0
 }
 
 /// Makes [`is_damaged`] true for the files that are mapped under this name. Names are compared by

@@ -2,10 +2,9 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use holdfast_meta::keyring::is_cipher_property;
 use holdfast_meta::{
     CollectionMeta, NewCollection,
-    keyring::CIPHER_ENABLED,
+    keyring::{CIPHER_ENABLED, is_cipher_property},
     property::{DYNAMIC, ISOLATION, QUERY_MODE, is_on},
 };
 use holdfast_node_api::coordinator::{AlterParams, CollectionName, CreateCollection, Pair, Params};
@@ -77,6 +76,7 @@ impl CoordinatorService {
 
     fn check_collection_property(&self, key: &str, value: &str) -> Result<(), Failure> {
         properties::check_collection(key, value)?;
+        properties::check_level(key, value, self.parts.catalog.snapshot().format_level())?;
         if key == holdfast_restore::WINDOW {
             self.restore.check_window(value)?;
         }
@@ -242,6 +242,7 @@ impl CoordinatorService {
                 let reserved = new.reserving(old.key_floor(), old.high_keys());
                 new.properties.extend(reserved);
                 check_query_mode_change(old, &new)?;
+                properties::namespaces::check_unchanged(old, &new)?;
                 if moves_replicas {
                     self.apply_replica_properties(&mut new, name)?;
                 }
@@ -420,13 +421,14 @@ fn check_schema_supports(
     schema: &CollectionSchema,
     set: &[(String, String)],
 ) -> Result<(), Failure> {
+    properties::namespaces::check_schema(schema, set)?;
     let enables = |key: &str| set.iter().any(|(k, value)| k == key && is_on(value));
     if enables(ISOLATION) && schema.partition_key().is_none() {
         return Err(Failure::invalid(
             "partition key isolation mode is enabled but no partition key field is set. Please set the partition key first",
         ));
     }
-    if enables(properties::INSERTED_KEYS) && !schema.primary().auto_id {
+    if enables(properties::INSERTED_KEYS) && !schema.client_primary().auto_id {
         return Err(Failure::invalid(format!(
             "the value for {} must be false when autoID is false",
             properties::INSERTED_KEYS

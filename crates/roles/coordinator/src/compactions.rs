@@ -7,7 +7,7 @@ use holdfast_node_api::{
     coordinator::{CompactionProgress, Done, MergePlan, MergeState},
     worker::CompactionJob,
 };
-use holdfast_types::{CollectionId, Failure, PartitionId, SegmentId, ShardId};
+use holdfast_types::{CollectionId, Failure, PartitionId, SegmentId, ShardId, Timestamp};
 
 /// Maximum finished compactions that are remembered.
 const DONE_KEPT: usize = 1_000;
@@ -21,6 +21,9 @@ pub(crate) struct Compactions {
     running: Vec<QueuedMerge>,
     /// Each merged segment with its sources, the newest last.
     merged: VecDeque<(SegmentId, Vec<SegmentId>)>,
+    /// For each collection that an operator has erased, the timestamp up to which every merge drops
+    /// deleted rows, whatever was planned.
+    erased: BTreeMap<CollectionId, Timestamp>,
 }
 
 /// One compaction.
@@ -144,9 +147,28 @@ impl Compactions {
         self.running.iter().any(|merge| merge.job.shard == shard)
     }
 
+    /// Makes each merge of a collection that starts from now on drop the rows deleted up to `until`.
+    pub(crate) fn erase_until(&mut self, collection: CollectionId, until: Timestamp) {
+        let known = self.erased.entry(collection).or_default();
+        *known = until.max(*known);
+    }
+
+    /// The latest timestamp that [`Self::erase_until`] got for a collection, or zero.
+    pub(crate) fn erased_until(&self, collection: CollectionId) -> Timestamp {
+        self.erased.get(&collection).copied().unwrap_or_default()
+    }
+
+    /// Whether a running merge of a collection may keep rows that were deleted up to `until`.
+    pub(crate) fn copies_dead_rows(&self, collection: CollectionId, until: Timestamp) -> bool {
+        let mut jobs = self.running.iter().map(|merge| &merge.job);
+        jobs.any(|job| job.shard.collection == collection && job.drop_deleted_before < until)
+    }
+
     fn start(&mut self, is_wanted: impl Fn(&QueuedMerge) -> bool) -> Option<QueuedMerge> {
         let at = self.queue.iter().position(is_wanted)?;
-        let next = self.queue.remove(at)?;
+        let mut next = self.queue.remove(at)?;
+        let erased = self.erased_until(next.job.shard.collection);
+        next.job.drop_deleted_before = next.job.drop_deleted_before.max(erased);
         self.running.push(next.clone());
         self.set_state(&next, MergeState::Running(Done {}), None);
         Some(next)
@@ -278,6 +300,7 @@ mod tests {
                 expired_before: None,
                 parts: 1,
                 retires_sources: false,
+                division: None,
             },
             partition: PartitionId(3),
         }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use holdfast_node_api::worker::{CompactionJob, JobOutcome};
 use holdfast_storage::Manifest;
-use holdfast_types::{Code, Failure, Timestamp};
+use holdfast_types::{Code, CollectionId, Failure, Timestamp};
 
 use crate::{CoordinatorService, merge_plans, metrics::Job};
 
@@ -43,6 +43,18 @@ impl CoordinatorService {
         }
     }
 
+    /// The timestamp up to which the deletes of a collection are folded, however few they are.
+    fn fold_before(&self, collection: CollectionId) -> Timestamp {
+        let usual = self.options.usual_erase_after();
+        let snapshot = self.parts.catalog.snapshot();
+        let own = snapshot
+            .collection(collection)
+            .and_then(|meta| meta.erase_after());
+        let age = own.map_or(usual, |own| own.min(usual)) / LOG_AGE_DIVISOR;
+        let erased = self.compactions.lock().erased_until(collection);
+        self.restore.start_of_window(age).max(erased)
+    }
+
     /// Folds the delete logs of a manifest, if they need it. Rows that were deleted up to `droppable`
     /// may be dropped.
     pub(crate) async fn fold_delete_logs(
@@ -52,9 +64,7 @@ impl CoordinatorService {
     ) -> Folding {
         let shard = manifest.shard;
         let clock = &self.parts.clock;
-        let old = self
-            .restore
-            .start_of_window(self.options.erase_after / LOG_AGE_DIVISOR);
+        let old = self.fold_before(shard.collection);
         let churn = merge_plans::churn(manifest, droppable);
         if let Some(last) = churn {
             let mut all = self.churn.lock();
@@ -85,6 +95,7 @@ impl CoordinatorService {
                 expired_before: None,
                 parts: 1,
                 retires_sources: false,
+                division: None,
             };
             let failure = match self.parts.worker.compact(job).await {
                 Ok(compacted) if compacted.outcome == JobOutcome::Done => {

@@ -16,14 +16,16 @@ impl CoordinatorService {
     }
 
     /// A collection's manifests for planning, with segment bounds decrypted if rows expire by a
-    /// field. A decrypted manifest can't be committed.
+    /// field or have namespaces. A decrypted manifest can't be committed.
     pub(crate) async fn manifests_to_plan(
         &self,
         meta: &CollectionMeta,
     ) -> Result<Vec<Arc<Manifest>>, Failure> {
         let mut manifests = self.manifests_of(meta).await?;
         for manifest in &mut manifests {
-            if meta.ttl_field().is_some() && manifest.is_encrypted() {
+            if (meta.ttl_field().is_some() || meta.schema.has_namespaces())
+                && manifest.is_encrypted()
+            {
                 for segment in &mut Arc::make_mut(manifest).segments {
                     let bounds = self.parts.store.bounds(segment).await?.into_owned();
                     segment.bounds = StoredBounds::Plain(bounds);

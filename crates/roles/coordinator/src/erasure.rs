@@ -1,17 +1,44 @@
 //! Makes sure that dead and expired rows leave their segments, however few they are.
 //!
-//! A segment with such rows is rewritten when it is as old as [`crate::Options::erase_after`], so
+//! | module    | what it knows                                |
+//! |-----------|----------------------------------------------|
+//! | `at_once` | erases a collection's dead rows on request   |
+//! | `costs`   | the bytes a day that the deadlines rewrite   |
+//!
+//! A segment is rewritten when its first delete and the segment itself are as old as its deadline, so
 //! at most once in that time. Deletes in delete logs count once they are folded, because only that
 //! shows which segments they concern.
 
-use std::collections::HashSet;
+mod at_once;
+mod costs;
+#[cfg(test)]
+mod tests;
+
+use std::{collections::HashSet, time::Duration};
 
 use holdfast_meta::CollectionMeta;
 use holdfast_node_api::worker::CompactionJob;
 use holdfast_storage::{Manifest, SegmentEntry};
-use holdfast_types::{SegmentId, Timestamp};
+use holdfast_types::{SegmentId, ShardId, Timestamp};
 
-use crate::{CoordinatorService, merge_plans::Limits};
+use crate::{CoordinatorService, Options, merge_plans::Limits};
+
+/// The default of [`Options::erase_few_after`] where erasure is deferred.
+const FEW_AFTER: Duration = Duration::from_secs(30 * 24 * 3_600);
+/// Dead rows are few while they are fewer than the segment's rows divided by this.
+const FEW_DIVISOR: u64 = 100;
+/// A segment is large from [`Options::segment_bytes`] divided by this. Merges that divide their rows,
+/// or have little memory, leave segments far below the full size.
+const LARGE_DIVISOR: u64 = 16;
+
+/// How long the dead rows of a collection may stay in their segments.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Deadlines {
+    usual: Duration,
+    /// The deadline for a few dead rows in a large segment.
+    few: Duration,
+    large_bytes: u64,
+}
 
 impl CoordinatorService {
     /// A merge for each segment of a shard that is due. Leaves out the segments in `busy`.
@@ -22,68 +49,90 @@ impl CoordinatorService {
         limits: Limits,
         busy: &HashSet<SegmentId>,
     ) -> Vec<CompactionJob> {
-        let old = self.restore.start_of_window(self.options.erase_after);
+        let deadlines = self.deadlines(meta);
+        let ago = |age| self.restore.start_of_window(age);
         // A new branch has old segments, and should share them for a while.
-        if meta.created > old {
+        if meta.created > ago(deadlines.usual) {
             return Vec::new();
         }
         let segments = manifest.segments.iter();
-        let due = segments.filter(|entry| !busy.contains(&entry.id) && is_due(entry, limits, old));
-        let job = |entry: &SegmentEntry| CompactionJob {
-            shard: manifest.shard,
-            sources: vec![entry.id],
-            drop_deleted_before: limits.drop_deleted_before,
-            expired_before: limits.expired_before,
-            parts: 1,
-            retires_sources: false,
-        };
-        due.map(job).collect()
+        let due = segments
+            .filter(|entry| !busy.contains(&entry.id) && deadlines.is_due(entry, limits, ago));
+        due.map(|entry| rewrite(manifest.shard, entry, limits))
+            .collect()
+    }
+
+    fn deadlines(&self, meta: &CollectionMeta) -> Deadlines {
+        // A restored collection keeps the promises of both its former and its present store.
+        let of_store = self.parts.catalog.snapshot().defaults();
+        let is_deferred = meta.defaults.defers_erasure && of_store.defers_erasure;
+        Deadlines::new(
+            &self.options,
+            meta.erase_after(),
+            is_deferred.then_some(FEW_AFTER),
+        )
     }
 }
 
-/// Whether a segment was written at or before `old`, and has rows that must go.
-fn is_due(entry: &SegmentEntry, limits: Limits, old: Timestamp) -> bool {
-    let has_dead = entry.deleted_rows > 0 && entry.created <= limits.drop_deleted_before;
-    let written = limits.expired_before.and_then(|cutoff| cutoff.written);
-    let has_expired =
-        written.is_some_and(|ts| entry.min_ts <= ts) || limits.expired_tenths(entry).is_some();
-    entry.created <= old && (has_dead || has_expired)
+impl Deadlines {
+    /// The collection's `own` deadline comes first, then the settings, then `default_few`.
+    fn new(options: &Options, own: Option<Duration>, default_few: Option<Duration>) -> Self {
+        let usual = own.unwrap_or(options.usual_erase_after());
+        let few = own
+            .or(options.erase_few_after)
+            .or(options.erase_after)
+            .or(default_few);
+        Self {
+            usual,
+            few: few.unwrap_or(usual),
+            large_bytes: options.segment_bytes / LARGE_DIVISOR,
+        }
+    }
+
+    /// The deadline of a segment with so many dead rows.
+    fn of(self, entry: &SegmentEntry, dead_rows: u64) -> Duration {
+        if entry.bytes >= self.large_bytes && dead_rows.saturating_mul(FEW_DIVISOR) < entry.rows {
+            self.few
+        } else {
+            self.usual
+        }
+    }
+
+    /// Whether a segment has rows that must go now. `ago` gives the timestamp that has some age.
+    fn is_due(
+        self,
+        entry: &SegmentEntry,
+        limits: Limits,
+        ago: impl Fn(Duration) -> Timestamp,
+    ) -> bool {
+        // If the first delete is unknown, the segment counts as having had dead rows from its start.
+        let since = entry.first_delete.unwrap_or_default().max(entry.created);
+        let has_dead = entry.deleted_rows > 0 && since <= limits.drop_deleted_before;
+        (has_dead && since <= ago(self.of(entry, entry.deleted_rows)))
+            || (has_expired_rows(entry, limits) && entry.created <= ago(self.usual))
+    }
 }
 
-#[cfg(test)]
-mod tests {
-    use holdfast_segment::SegmentSize;
-    use holdfast_types::{CollectionId, PartitionId, ShardId};
+fn has_expired_rows(entry: &SegmentEntry, limits: Limits) -> bool {
+    let written = limits.expired_before.and_then(|cutoff| cutoff.written);
+    written.is_some_and(|ts| entry.min_ts <= ts) || limits.expired_tenths(entry).is_some()
+}
 
-    use super::*;
-    use crate::tests::fixtures;
+/// The size of a segment with its indexes, which is about what its rewrite stores.
+fn stored_bytes(entry: &SegmentEntry) -> u64 {
+    let indexes = entry.indexes.iter().map(|index| index.object.size);
+    indexes.fold(entry.bytes, u64::saturating_add)
+}
 
-    #[test]
-    fn an_old_segment_is_due_for_a_single_dead_or_expired_row() {
-        let shard = ShardId {
-            collection: CollectionId(1),
-            index: 0,
-        };
-        let due = |deleted_rows, droppable, expired: Option<u64>, old| {
-            let entry = SegmentEntry {
-                deleted_rows,
-                min_ts: Timestamp(50),
-                created: Timestamp(100),
-                ..fixtures::segment(shard, PartitionId(2), 3)
-            };
-            let limits = Limits {
-                drop_deleted_before: Timestamp(droppable),
-                expired_before: expired.map(|ts| Timestamp(ts).into()),
-                has_default_expired: false,
-                is_churning: false,
-                size_max: SegmentSize { rows: 1, bytes: 1 },
-            };
-            is_due(&entry, limits, Timestamp(old))
-        };
-        assert!(due(1, 100, None, 100));
-        assert!(due(0, 0, Some(50), 100));
-        assert!(!due(0, 100, Some(49), 100), "it has no such row");
-        assert!(!due(1, 100, Some(50), 99), "it was written recently");
-        assert!(!due(1, 99, None, 100), "an iterator still reads its rows");
+/// The merge that rewrites one segment.
+fn rewrite(shard: ShardId, entry: &SegmentEntry, limits: Limits) -> CompactionJob {
+    CompactionJob {
+        shard,
+        sources: vec![entry.id],
+        drop_deleted_before: limits.drop_deleted_before,
+        expired_before: limits.expired_before,
+        parts: 1,
+        retires_sources: false,
+        division: None,
     }
 }

@@ -47,7 +47,7 @@ impl CoordinatorService {
                 return structs::alter_struct(schema, at, change);
             }
             let found = schema.fields.iter_mut().find(|f| f.name == field);
-            let found = found.filter(|f| !f.is_dynamic).ok_or_else(|| {
+            let found = found.filter(|f| !f.is_dynamic && !f.is_stored_key()).ok_or_else(|| {
                 let collection = &name.collection;
                 Failure::invalid(format!(
                     "field {field} does not exist in collection {collection}"
@@ -59,7 +59,13 @@ impl CoordinatorService {
                     found.top_name()
                 )));
             }
-            alter_params(found, change)
+            alter_params(found, change)?;
+// A stored key contains the client's key, whose limit may have grown.
+if let Some(at) = schema.fields.iter().position(FieldSchema::is_stored_key) {
+let stored_key = FieldSchema::stored_key(schema.fields[at].id, schema.client_primary());
+schema.fields[at] = stored_key;
+}
+Ok(())
         })
         .await
     }
@@ -296,6 +302,11 @@ fn check_addition(schema: &CollectionSchema, field: &FieldSchema) -> Result<(), 
             "not support to add clustering key field to a collection with a partition key, field name = {name}"
         ));
     }
+    if field.is_clustering_key && schema.has_namespaces() {
+        return refuse(format!(
+            "field {name}: a collection with namespaces can have no clustering key: add it as an ordinary field"
+        ));
+    }
     if field.is_dynamic {
         return refuse(format!(
             "not support to add dynamic field, field name = {name}"
@@ -373,7 +384,7 @@ fn remove_from_schema(
             field.top_name()
         ));
     }
-    if field.is_primary {
+    if field.id == meta.schema.client_primary().id {
         return refuse(format!("cannot drop primary key field: {name}"));
     }
     if field.is_partition_key {

@@ -7,15 +7,15 @@ use holdfast_node_api::{coordinator::IndexProgress, stream_node::FreshSegment, w
 use holdfast_storage::{Manifest, SegmentEntry};
 use holdfast_types::{CollectionSchema, FileRole, Timestamp};
 
-/// Whether the segment needs an index file. It does not if a search compares all rows anyway, or if
-/// the segment is older than the field and has no vectors of it.
+/// Whether the segment needs an index file. It does not if a search compares all rows anyway, as in a
+/// segment that namespaces share, or if the segment is older than the field and has no vectors of it.
 pub(crate) fn needs_file(
     schema: &CollectionSchema,
     index: SegmentIndex<'_>,
     segment: &SegmentEntry,
     rows_min: u64,
 ) -> bool {
-    if segment.live_rows() == 0 {
+    if segment.live_rows() == 0 || segment.file(FileRole::Namespaces).is_some() {
         return false;
     }
     let SegmentIndex::Defined(index) = index else {

@@ -13,7 +13,7 @@ use crate::{
     CoordinatorService,
     collections::with_client_name,
     groups::check_groups,
-    partitions::{ids_of, refuse_with_partition_key},
+    partitions::{check_manual_partitions, ids_of},
     properties,
 };
 
@@ -22,7 +22,7 @@ impl CoordinatorService {
         let name = &load.name;
         let meta = self.resolve(name)?;
         if !load.partitions.is_empty() {
-            refuse_with_partition_key(&meta, "load partitions")?;
+            check_manual_partitions(&meta, "load partitions")?;
         }
         let _loads = self.parts.catalog.take_turn(&self.load_lock).await?;
         let snapshot = self.parts.catalog.snapshot();
@@ -104,7 +104,7 @@ impl CoordinatorService {
         partitions: &[String],
     ) -> Result<(), Failure> {
         let meta = self.resolve(name)?;
-        refuse_with_partition_key(&meta, "release partitions")?;
+        check_manual_partitions(&meta, "release partitions")?;
         let _loads = self.parts.catalog.take_turn(&self.load_lock).await?;
         let changed = self.parts.catalog.update_collection(meta.id, None, |old| {
             let released = ids_of(old, partitions)?;
@@ -276,6 +276,7 @@ fn fields(meta: &CollectionMeta, names: &[String]) -> Result<Vec<FieldId>, Failu
         // The dynamic field is loaded whether it is listed or not.
         ids.extend(named.iter().filter(|f| !f.is_dynamic).map(|f| f.id));
     }
+    ids.extend(schema.has_namespaces().then(|| schema.primary().id));
     ids.sort_unstable();
     ids.dedup();
     let shown = names.join(" ");
@@ -284,7 +285,7 @@ fn fields(meta: &CollectionMeta, names: &[String]) -> Result<Vec<FieldId>, Failu
             "load field list [{shown}] does not contain {what}"
         )))
     };
-    let primary = schema.primary();
+    let primary = schema.client_primary();
     if !ids.contains(&primary.id) {
         return lacks(&format!("primary key field {}", primary.name));
     }

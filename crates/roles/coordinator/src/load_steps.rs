@@ -39,6 +39,7 @@ impl CoordinatorService {
             expired_before: limits.expired_before,
             parts: 1,
             retires_sources: false,
+            division: None,
         })
     }
 
@@ -61,6 +62,7 @@ impl CoordinatorService {
             .iter()
             .any(|it| matches!(it.kind, IndexKind::Hnsw { .. }));
         if !has_graph
+            || meta.schema.has_namespaces()
             || !(2..=STEPS_MAX).contains(&manifest.segments.len())
             || !manifest.delete_logs.is_empty()
             || !properties::merges_automatically(&meta.properties)

@@ -10,19 +10,20 @@
 //! most one row for each that was replaced. The dead rows stay behind in retired segments.
 //!
 //! [`large`] merges the segments that are not small. [`mixed`] decides which partitions of a
-//! partition key are merged together.
+//! partition key are merged together. [`sectors`] places rows by their namespaces or vectors.
 
 use std::collections::{BTreeMap, HashSet};
 
 use holdfast_node_api::worker::CompactionJob;
 use holdfast_segment::{RetiredSource, SegmentSize, growing::DEAD_ROWS_MIN};
 use holdfast_storage::{Manifest, SegmentEntry, StoredBounds};
-use holdfast_types::{FieldId, FileRole, PartitionId, SegmentId, Timestamp, TtlCutoff};
+use holdfast_types::{FieldId, FileRole, SegmentId, Timestamp, TtlCutoff};
 
 use crate::{Options, functions};
 
 pub(crate) mod large;
 pub(crate) mod mixed;
+pub(crate) mod sectors;
 
 /// Maximum segments of one merge, because each is held open.
 const SOURCES_MAX: usize = 256;
@@ -73,6 +74,8 @@ pub(crate) struct Limits {
     pub(crate) size_max: SegmentSize,
     /// Whether the merges are planned for a churning collection.
     pub(crate) is_churning: bool,
+    /// By what the rows are placed, which a merge must not undo.
+    pub(crate) placement: sectors::Placement,
 }
 
 impl Limits {
@@ -134,11 +137,12 @@ pub(crate) fn plan(
         expired_before: limits.expired_before,
         parts: 1,
         retires_sources: limits.is_churning,
+        division: None,
     };
     let mut jobs = Vec::new();
     let many_pending_deletes = has_many_pending_deletes(manifest, options, mode, limits);
     let ranges = mixed::Ranges::new(manifest, options, limits, &fields.key);
-    let mut partitions: BTreeMap<(PartitionId, PartitionId), Vec<Candidate<'_>>> = BTreeMap::new();
+    let mut partitions: BTreeMap<_, Vec<Candidate<'_>>> = BTreeMap::new();
     for entry in manifest.segments.iter().filter(|s| !busy.contains(&s.id)) {
         let live_bytes = live_bytes(entry);
         let lacks_output = functions::lacks(entry, &fields.outputs);
@@ -155,7 +159,8 @@ pub(crate) fn plan(
         let is_half_dead = limits.is_churning && are_half_dead([entry], options);
         // If these dead rows were merged with live ones, they would be indexed. So they wait until
         // they can be dropped.
-        if entry.live_rows() == 0 && entry.rows >= DEAD_ROWS_MIN as u64 {
+        let is_dead = entry.live_rows() == 0 && entry.rows >= DEAD_ROWS_MIN as u64;
+        if is_dead || sectors::is_placed(entry, limits) {
             jobs.extend((must_rewrite || is_half_dead).then(|| job(vec![entry.id])));
             continue;
         }
@@ -163,7 +168,9 @@ pub(crate) fn plan(
         let divisor = if entry.clustering_run.is_some() { 4 } else { 2 };
         let small = mode == Mode::Forced || live_bytes < bytes_max / divisor;
         if must_rewrite || is_half_dead || small {
-            let of_partition = partitions.entry(ranges.of(entry)).or_default();
+            let of_partition = partitions
+                .entry((ranges.of(entry), sectors::owner(entry, options, limits)))
+                .or_default();
             of_partition.push(Candidate {
                 entry,
                 sparse_bytes: sparse_bytes(entry, fields),

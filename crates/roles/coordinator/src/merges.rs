@@ -11,14 +11,14 @@ use std::{
 
 use futures::{StreamExt, channel::mpsc};
 use holdfast_jobs::Claim;
-use holdfast_meta::{CollectionMeta, Compaction, IndexKind, IndexMeta, Work};
+use holdfast_meta::{CollectionMeta, Compaction, FormatLevel, IndexKind, IndexMeta, Work};
 use holdfast_node_api::{
     coordinator::{CollectionName, CompactionProgress, MergeState, NOTHING_TO_MERGE},
     worker::{Compacted, CompactionJob, JobOutcome},
 };
 use holdfast_runtime::{Backoff, Shutdown};
 use holdfast_storage::Manifest;
-use holdfast_types::{Code, DataType, Failure, SegmentId, ShardId};
+use holdfast_types::{Code, DataType, Failure, SegmentId, ShardId, Timestamp};
 
 use crate::{
     CoordinatorService, Options,
@@ -29,7 +29,7 @@ use crate::{
     merge_plans::{
         self, Limits, Mode,
         large::{self, Goal},
-        mixed,
+        mixed, sectors,
     },
     metrics::Job,
     properties,
@@ -45,6 +45,8 @@ const BUDGET_PER_DIVIDED_ROW: u64 = 512;
 /// In a shard with this many segments, merges do not wait for a bulk load to end, because each
 /// commit rewrites the entries of all segments.
 const LONG_MANIFEST_SEGMENTS: usize = 128;
+/// A bulk load counts as ended after this many scheduling intervals.
+const CALM_INTERVALS: u32 = 10;
 
 impl CoordinatorService {
     /// Schedules merges until `shutdown`. Each worker gets one merge of full segments and one other
@@ -221,7 +223,7 @@ impl CoordinatorService {
 
     /// Adds a compaction and returns its id; `None` if other merges have taken its segments
     /// meanwhile.
-    async fn add_compaction(
+    pub(crate) async fn add_compaction(
         &self,
         meta: &CollectionMeta,
         requester: Requester,
@@ -318,9 +320,7 @@ impl CoordinatorService {
             ..self.options.clone()
         };
         let goal = self.goal(meta).filter(|_| options.large_segment_bytes > 0);
-        if goal.is_none() && meta.schema.partition_key().is_none() {
-            return Vec::new();
-        }
+
         let key = mixed::Key::of(meta);
         let mode = Mode::Automatic;
         let limits = self.merge_limits(meta, mode, dead_rows);
@@ -331,6 +331,20 @@ impl CoordinatorService {
         };
         let mut jobs = Vec::new();
         for manifest in manifests {
+            let planner = sectors::Planner {
+                manifest,
+                options,
+                limits,
+                vector_field: sectors::vector_field(meta).filter(|_| limits.placement.by_vector),
+                goal: goal.as_ref(),
+                rows_max: self.parts.budget.total() / BUDGET_PER_DIVIDED_ROW,
+                recent: Timestamp::from_unix_ms(
+                    self.parts
+                        .clock
+                        .unix_ms_ago(options.scheduling_interval.saturating_mul(CALM_INTERVALS)),
+                ),
+            };
+            jobs.extend(planner.plan(&mut busy));
             let mut planned = mixed::plan(manifest, options, limits, &key, &busy);
             if let Some(goal) = &goal {
                 planned.extend(large::plan(manifest, options, mode, limits, goal, &busy));
@@ -382,7 +396,12 @@ impl CoordinatorService {
         })
     }
 
-    fn merge_limits(&self, meta: &CollectionMeta, mode: Mode, dead_rows: &DeadRows) -> Limits {
+    pub(crate) fn merge_limits(
+        &self,
+        meta: &CollectionMeta,
+        mode: Mode,
+        dead_rows: &DeadRows,
+    ) -> Limits {
         let clock = &*self.parts.clock;
         let expired_before = match meta.ttl_field() {
             None => properties::expired_before(&meta.properties, clock).map(Into::into),
@@ -397,6 +416,16 @@ impl CoordinatorService {
         let now = expired_before.and_then(|cutoff| cutoff.field);
         Limits {
             drop_deleted_before: dead_rows.droppable(meta.id),
+            placement: sectors::Placement {
+                by_namespace: meta.schema.has_namespaces(),
+                by_vector: meta.divides_by_vector()
+                    && !meta
+                        .schema
+                        .fields
+                        .iter()
+                        .any(|field| field.is_clustering_key)
+                    && self.parts.catalog.snapshot().format_level() > FormatLevel::V3,
+            },
             is_churning: mode == Mode::Automatic && self.churn.lock().contains_key(&meta.id),
             expired_before,
             has_default_expired: default

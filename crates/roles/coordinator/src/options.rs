@@ -1,7 +1,6 @@
 //! Settings of the coordinator.
 
-use std::num::NonZeroU32;
-use std::time::Duration;
+use std::{num::NonZeroU32, time::Duration};
 
 use holdfast_runtime::Reloadable;
 use serde::{Deserialize, Serialize};
@@ -34,10 +33,16 @@ pub struct Options {
     /// timestamp from which rows are gone is refused.
     #[serde(with = "humantime_serde")]
     pub dead_rows_retention: Duration,
-    /// A segment with deleted or expired rows is rewritten when it is this old, however few they
-    /// are.
-    #[serde(with = "humantime_serde")]
-    pub erase_after: Duration,
+    /// A segment is rewritten this long after the first of its rows was deleted, and at most once
+    /// in that time for expired rows. If it is not set, it is a day. The property
+    /// `collection.erase_after` overrides both this and `coordinator.erase_few_after`.
+    #[serde(with = "humantime_serde", skip_serializing_if = "Option::is_none")]
+    pub erase_after: Option<Duration>,
+    /// A longer deadline for segments of at least a sixteenth of `coordinator.segment_bytes` with
+    /// under 1 % deleted rows. If neither this nor `coordinator.erase_after` is set, it is 30 days,
+    /// except for stores and collections that come from release 0.4.0 or earlier.
+    #[serde(with = "humantime_serde", skip_serializing_if = "Option::is_none")]
+    pub erase_few_after: Option<Duration>,
     /// Maximum number of older moments that are open for reads, each as a hidden branch. With 0,
     /// such reads are refused.
     pub open_moments_max: usize,
@@ -85,7 +90,8 @@ impl Default for Options {
             small_segments_min: 4,
             dead_fraction_max: 0.2,
             dead_rows_retention: Duration::from_secs(600),
-            erase_after: Duration::from_secs(24 * 3_600),
+            erase_after: None,
+            erase_few_after: None,
             open_moments_max: 8,
             iterator_pause_max: Duration::from_secs(600),
             iterator_age_max: Duration::from_secs(6 * 3_600),
@@ -102,6 +108,11 @@ impl Default for Options {
 }
 
 impl Options {
+    /// The value of `erase_after`, or its default.
+    pub(crate) fn usual_erase_after(&self) -> Duration {
+        self.erase_after.unwrap_or(Duration::from_secs(24 * 3_600))
+    }
+
     /// Validates the settings.
     ///
     /// # Errors
@@ -110,7 +121,7 @@ impl Options {
         for (key, period) in [
             ("scheduling_interval", self.scheduling_interval),
             ("retry_min", self.retry_min),
-            ("erase_after", self.erase_after),
+            ("erase_after", self.usual_erase_after()),
             ("gc_grace", self.gc_grace),
             ("gc_interval", self.gc_interval),
         ] {
@@ -118,14 +129,20 @@ impl Options {
                 return Err(format!("{key}: it must be longer than 0"));
             }
         }
+        if self
+            .erase_few_after
+            .is_some_and(|few| few < self.usual_erase_after())
+        {
+            return Err("erase_few_after: it is less than erase_after".to_owned());
+        }
         if self.retry_max < self.retry_min {
             return Err("retry_max: it is less than retry_min".to_owned());
         }
-        if self.segment_bytes < 1 << 20 {
+        if self.segment_bytes < 16 << 10 {
             return Err(format!(
                 "segment_bytes: {} is less than {}",
                 self.segment_bytes,
-                1 << 20
+                16 << 10
             ));
         }
         if self.forced_segment_bytes < self.segment_bytes {
@@ -167,7 +184,12 @@ mod tests {
     #[test]
     fn invalid_settings_are_named() {
         type Spoil = fn(&mut Options);
-        let cases: [(Spoil, &str); 8] = [
+        let cases: [(Spoil, &str); 10] = [
+            (|o| o.erase_after = Some(Duration::ZERO), "erase_after:"),
+            (
+                |o| o.erase_few_after = Some(Duration::from_secs(1)),
+                "erase_few_after:",
+            ),
             (
                 |o| o.scheduling_interval = Duration::ZERO,
                 "scheduling_interval:",

@@ -17,7 +17,7 @@ impl CoordinatorService {
     ) -> Result<(), Failure> {
         check_name(NameOf::Partition, partition)?;
         let meta = self.resolve(name)?;
-        refuse_with_partition_key(&meta, "create partition")?;
+        check_manual_partitions(&meta, "create partition")?;
         if meta.partition(partition).is_some() {
             return self.parts.catalog.confirm(meta.id).await;
         }
@@ -59,7 +59,7 @@ impl CoordinatorService {
     ) -> Result<(), Failure> {
         check_name(NameOf::Partition, partition)?;
         let meta = self.resolve(name)?;
-        refuse_with_partition_key(&meta, "drop partition")?;
+        check_manual_partitions(&meta, "drop partition")?;
         if partition == DEFAULT_PARTITION {
             return Err(Failure::invalid("default partition cannot be deleted"));
         }
@@ -112,8 +112,14 @@ impl CoordinatorService {
     }
 }
 
-/// Refuses an operation that makes no sense if the partition key chooses the partition.
-pub(crate) fn refuse_with_partition_key(meta: &CollectionMeta, what: &str) -> Result<(), Failure> {
+/// Refuses an operation that makes no sense if a partition key or namespaces place the rows.
+pub(crate) fn check_manual_partitions(meta: &CollectionMeta, what: &str) -> Result<(), Failure> {
+    if meta.schema.has_namespaces() {
+        return Err(Failure::invalid(format!(
+            "cannot {what} in collection {}: it has namespaces in place of partitions, and is loaded and released as a whole",
+            meta.name
+        )));
+    }
     if meta.schema.partition_key().is_none() {
         return Ok(());
     }

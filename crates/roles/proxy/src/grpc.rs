@@ -9,7 +9,7 @@ use holdfast_proto::milvus::{common, feder, milvus};
 use crate::{
     call, ddl,
     ddl::{file_resource, groups},
-    imports, info, read, replication,
+    imports, info, namespaces, read, replication,
     reply::Reply,
     route::{self, Route},
     session, snapshots, write,
@@ -150,6 +150,12 @@ service! {
             -> milvus::GetPartitionStatisticsResponse = info::statistics::partition;
         ShowPartitions show_partitions(milvus::ShowPartitionsRequest)
             -> milvus::ShowPartitionsResponse = ddl::partition::show;
+        CreateNamespace create_namespace(milvus::CreateNamespaceRequest) -> milvus::CreateNamespaceResponse = namespaces::calls::create;
+        DescribeNamespace describe_namespace(milvus::DescribeNamespaceRequest) -> milvus::DescribeNamespaceResponse = namespaces::calls::describe;
+        ListNamespaces list_namespaces(milvus::ListNamespacesRequest) -> milvus::ListNamespacesResponse = namespaces::calls::list;
+        DropNamespace drop_namespace(milvus::DropNamespaceRequest) -> milvus::DropNamespaceResponse = namespaces::calls::drop;
+        HasNamespace has_namespace(milvus::HasNamespaceRequest) -> milvus::HasNamespaceResponse = namespaces::calls::has;
+        GetNamespaceStats get_namespace_stats(milvus::GetNamespaceStatsRequest) -> milvus::GetNamespaceStatsResponse = namespaces::calls::stats;
         CreateIndex create_index(milvus::CreateIndexRequest)
             -> common::Status = ddl::index::create;
         AlterIndex alter_index(milvus::AlterIndexRequest)
@@ -307,12 +313,6 @@ service! {
     }
     unbuilt {
         RegisterLink register_link(milvus::RegisterLinkRequest) -> milvus::RegisterLinkResponse;
-        CreateNamespace create_namespace(milvus::CreateNamespaceRequest) -> milvus::CreateNamespaceResponse;
-        DescribeNamespace describe_namespace(milvus::DescribeNamespaceRequest) -> milvus::DescribeNamespaceResponse;
-        ListNamespaces list_namespaces(milvus::ListNamespacesRequest) -> milvus::ListNamespacesResponse;
-        DropNamespace drop_namespace(milvus::DropNamespaceRequest) -> milvus::DropNamespaceResponse;
-        HasNamespace has_namespace(milvus::HasNamespaceRequest) -> milvus::HasNamespaceResponse;
-        GetNamespaceStats get_namespace_stats(milvus::GetNamespaceStatsRequest) -> milvus::GetNamespaceStatsResponse;
         CalcDistance calc_distance(milvus::CalcDistanceRequest) -> milvus::CalcDistanceResults;
         ListIndexedSegment list_indexed_segment(feder::ListIndexedSegmentRequest) -> feder::ListIndexedSegmentResponse;
         DescribeSegmentIndexData describe_segment_index_data(feder::DescribeSegmentIndexDataRequest)

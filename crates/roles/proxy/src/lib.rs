@@ -26,6 +26,7 @@
 //! | [`ddl`]     | collections, fields, partitions, aliases, databases, indexes, load and release |
 //! | [`write`]   | insert, upsert, delete                                                         |
 //! | [`read`]    | search, hybrid search, query, iterators                                        |
+//! | [`namespaces`] | lists, counts and drops the namespaces of a collection                      |
 //! | [`imports`] | bulk imports                                                                   |
 //! | [`info`]    | flush, compaction, statistics, segments, components of the server              |
 //! | [`snapshots`] | snapshots of collections                                                     |
@@ -51,6 +52,7 @@ mod metered;
 mod metrics;
 mod model_waits;
 mod moved_names;
+mod namespaces;
 mod options;
 mod past;
 mod read;

@@ -18,13 +18,14 @@ use crate::{
 };
 
 /// The calls that reach rows by the name of their collection.
-const CALLS: [&str; 6] = [
+const CALLS: [&str; 7] = [
     "Search",
     "HybridSearch",
     "Query",
     "Insert",
     "Upsert",
     "Delete",
+    "DropNamespace",
 ];
 /// How often a call is run before it fails.
 const ATTEMPTS_MAX: usize = 8;

@@ -3,6 +3,7 @@
 //! | module        | what it knows                                                      |
 //! |---------------|--------------------------------------------------------------------|
 //! | `view`        | a point in time that satisfies the guarantee, and reads at it      |
+//! | `stored_keys` | translates between the keys of a namespace and those of the nodes  |
 //! | `guarantee`   | what a read must see, by its consistency level                     |
 //! | `protect`     | protects the timestamps of iterators from merges                   |
 //! | `filter`      | the filter of a request                                            |
@@ -72,6 +73,7 @@ pub(crate) mod results;
 mod sample;
 pub(crate) mod search;
 mod sorted;
+pub(crate) mod stored_keys;
 pub(crate) mod terms;
 pub(crate) mod times;
 mod vector_arrays;

@@ -6,8 +6,8 @@ pub(crate) use holdfast_admission::resolve::{DEFAULT_PARTITION, target};
 use holdfast_meta::{CollectionMeta, NameOf, check_name, database_not_found};
 use holdfast_node_api::coordinator::CollectionName;
 use holdfast_types::{
-    Code, CollectionId, CollectionSchema, Failure, FieldSchema, PartitionId, Timestamp, TtlCutoff,
-    limits::MAX_NAME_LENGTH,
+    Code, CollectionId, CollectionSchema, Failure, FieldSchema, Namespace, PartitionId, Timestamp,
+    TtlCutoff, limits::MAX_NAME_LENGTH,
 };
 
 use crate::{Proxy, session::Caller};
@@ -78,11 +78,12 @@ pub(crate) fn target_or_id(
 }
 
 /// The ids of partitions by name; `None`, which means all of them, when no name is given.
+/// In a collection with namespaces, the names are for [`namespace`].
 pub(crate) fn partitions(
     meta: &CollectionMeta,
     names: &[String],
 ) -> Result<Option<Arc<[PartitionId]>>, Failure> {
-    if names.is_empty() {
+    if names.is_empty() || meta.schema.has_namespaces() {
         return Ok(None);
     }
     if meta.schema.partition_key().is_some() {
@@ -95,6 +96,72 @@ pub(crate) fn partitions(
         .map(|name| partition(meta, name))
         .collect::<Result<Vec<_>, _>>()
         .map(|ids| Some(ids.into()))
+}
+
+/// The namespace to which a read or a write is confined. `None` only if the collection has no
+/// namespaces.
+pub(crate) fn namespace<'n>(
+    meta: &CollectionMeta,
+    namespaces: impl IntoIterator<Item = &'n String>,
+    partitions: impl IntoIterator<Item = &'n String>,
+) -> Result<Option<Namespace>, Failure> {
+    let named = named_namespace(meta, namespaces, partitions)?;
+    if named.is_none() && meta.schema.has_namespaces() {
+        return Err(Failure::invalid(format!(
+            "collection {} has namespaces, but the request names none: pass namespace, or the same name as partition_name where the client does not send it, as in pymilvus's upsert and delete",
+            meta.name
+        )));
+    }
+    Ok(named)
+}
+
+/// The namespace that a request names, if any. In a collection with namespaces, the name of a
+/// partition is a synonym. All names must agree.
+pub(crate) fn named_namespace<'n>(
+    meta: &CollectionMeta,
+    namespaces: impl IntoIterator<Item = &'n String>,
+    partitions: impl IntoIterator<Item = &'n String>,
+) -> Result<Option<Namespace>, Failure> {
+    // Some clients name the default partition when their user names none.
+    let synonyms = partitions
+        .into_iter()
+        .filter(|name| meta.schema.has_namespaces() && *name != DEFAULT_PARTITION);
+    let mut names = namespaces
+        .into_iter()
+        .chain(synonyms)
+        .filter(|name| !name.is_empty());
+    let Some(first) = names.next() else {
+        return Ok(None);
+    };
+    check_has_namespaces(meta)?;
+    let namespace = parse_namespace(first)?;
+    match names.find(|name| *name != first) {
+        None => Ok(Some(namespace)),
+        Some(other) => Err(Failure::invalid(format!(
+            "the request names two namespaces, {namespace} and {other:.255}: send one request for each"
+        ))),
+    }
+}
+
+/// The namespace of a name that a client has sent.
+pub(crate) fn parse_namespace(name: &str) -> Result<Namespace, Failure> {
+    if name == DEFAULT_PARTITION {
+        return Err(Failure::invalid(format!(
+            "a namespace can't be called {name}, because clients send that name when they mean none: choose another"
+        )));
+    }
+    Namespace::new(name)
+}
+
+/// Refuses a collection without namespaces.
+pub(crate) fn check_has_namespaces(meta: &CollectionMeta) -> Result<(), Failure> {
+    if meta.schema.has_namespaces() {
+        return Ok(());
+    }
+    Err(Failure::invalid(format!(
+        "collection {} has no namespaces: name none, or create a collection with enable_namespace",
+        meta.name
+    )))
 }
 
 /// The id of a partition by name.

@@ -13,6 +13,7 @@
 //! | `request`    | checks that the calls share                                       |
 //! | `visibility` | refuses writes that would hide rows                               |
 //! | `rows`       | the columns of a request, and whole rows of them                  |
+//! | `row_namespaces` | the namespace of each row, and its stored key                 |
 //! | `row_router` | the shard and partition of each row                               |
 //! | `send`       | sends a write to the owners of its channels                       |
 //! | `idempotency` | makes a request with an idempotency key count once               |
@@ -34,6 +35,7 @@ mod json;
 mod merge;
 mod partial;
 pub(crate) mod request;
+mod row_namespaces;
 pub(crate) mod row_router;
 pub(crate) mod rows;
 pub(crate) mod send;

@@ -8,6 +8,7 @@
 //! | [`options`]    | settings                                                             |
 //! | [`service`]    | the calls that load, release and describe collections                |
 //! | [`reader`]     | searches, queries and the other reads                                |
+//! | [`searching`]  | searches all segments of a read, or the near ones                    |
 //! | [`read_views`] | what a read waits for, and which segments it gets                    |
 //! | [`replica`]    | searches that this node answers alone, with fresh rows and fields    |
 //! | [`node`]       | which collections are served                                         |
@@ -18,8 +19,10 @@
 //! | [`assignment`] | which segments this node keeps open when there are several nodes     |
 //! | [`shard`]      | the served versions of one shard, its open segments, deletes on them |
 //! | [`view`]       | one manifest version                                                 |
+//! | [`outline`]    | what is known about a segment without opening it                     |
 //! | [`policy`]     | what a collection's properties and `load_fields` load in advance     |
 //! | [`warm_up`]    | loading that in the background, if it fits                           |
+//! | [`prewarm_namespace`] | fetching the rows of one namespace in advance                 |
 //! | [`room`]       | room in the local cache, and closing segments to make some           |
 //! | [`reading`]    | the segments of one read, batch by batch                             |
 //! | [`calibration`] | calibrating the indexes of older releases in the background         |
@@ -50,7 +53,9 @@ mod log_index;
 mod node;
 mod opening;
 mod options;
+mod outline;
 mod policy;
+mod prewarm_namespace;
 mod read_views;
 mod reader;
 mod reading;
@@ -58,6 +63,7 @@ mod recent;
 mod records;
 mod replica;
 mod room;
+mod searching;
 mod service;
 mod shard;
 mod startup;

@@ -21,7 +21,7 @@ use crate::{
 pub(crate) const AT_ONCE: usize = 16;
 /// Replaces [`AT_ONCE`] for a read that opens segments by ranges, which mostly waits for small
 /// requests.
-const AT_ONCE_BY_RANGES: usize = 128;
+pub(crate) const AT_ONCE_BY_RANGES: usize = 128;
 
 /// Opens segments.
 #[derive(Clone)]
@@ -289,18 +289,20 @@ pub(crate) fn cached_bytes(entry: &SegmentEntry, meta: &CollectionMeta, extent: 
     let files = entry.files.iter().filter(|file| match file.role {
         FileRole::Vector(field) => columns.contains(&field),
         FileRole::Columns => scalars.clone().any(|field| columns.contains(&field.id)),
-        FileRole::Keys | FileRole::Deletes => true,
+        FileRole::Keys => entry.file(FileRole::Namespaces).is_none(),
+        FileRole::Deletes | FileRole::Namespaces | FileRole::Centroids => true,
     });
     let built = entry.indexes.iter().filter(|i| indexes.contains(&i.field));
     let objects = files.map(|f| &f.object).chain(built.map(|i| &i.object));
     pinned.max(objects.map(|object| object.size).sum())
 }
 
-/// The fields whose indexes are opened: `vectors`, and all scalar fields, because a filter may need
-/// any of those.
-fn indexed_fields(meta: &CollectionMeta, vectors: &BTreeSet<FieldId>) -> Vec<FieldId> {
+/// The fields whose indexes are opened: `asked`, and all scalar fields, because a filter may need
+/// any of those. The stored key of namespaces counts only if it is among `asked`.
+fn indexed_fields(meta: &CollectionMeta, asked: &BTreeSet<FieldId>) -> Vec<FieldId> {
     let fields = meta.schema.fields.iter();
-    let fields = fields.filter(|f| !f.data_type.has_vectors() || vectors.contains(&f.id));
+    let fields = fields
+        .filter(|f| !(f.data_type.has_vectors() || f.is_stored_key()) || asked.contains(&f.id));
     fields.map(|field| field.id).collect()
 }
 

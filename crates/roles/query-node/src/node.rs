@@ -17,6 +17,7 @@ use crate::{
     follower::Follower,
     loader::Loader,
     options::Options,
+    prewarm_namespace,
     replica::Replica,
     room::CacheBudget,
     service::Components,
@@ -50,6 +51,7 @@ pub(crate) struct Node {
     pub(crate) collections: RwLock<Collections>,
     followers: Mutex<HashMap<ChannelId, Arc<Follower>>>,
     pub(crate) startup: Startup,
+    pub(crate) prewarms: prewarm_namespace::Tasks,
     pub(crate) unsettled: Unsettled,
     /// Held by a shard while its first version is opened.
     pub(crate) opening: Semaphore,
@@ -87,6 +89,7 @@ impl Node {
             followers: Mutex::default(),
             replica: Replica::default(),
             startup: Startup::default(),
+            prewarms: prewarm_namespace::Tasks::default(),
             unsettled: Unsettled::default(),
             opening: Semaphore::new(OPENING_MAX),
             warming: Semaphore::new(OPENING_MAX),

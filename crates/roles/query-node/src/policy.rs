@@ -113,7 +113,7 @@ fn is_loaded(meta: &CollectionMeta, field: &FieldSchema) -> bool {
         let mut params = field.type_params.iter();
         return !params.any(|(key, value)| key == SKIP_LOAD && is_on(value));
     }
-    field.is_dynamic || listed.contains(&field.id)
+    field.is_dynamic || field.is_stored_key() || listed.contains(&field.id)
 }
 
 fn of_collection(meta: &CollectionMeta, key: &str) -> Option<Warmup> {

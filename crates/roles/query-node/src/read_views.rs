@@ -12,6 +12,7 @@ use holdfast_node_api::{
     placement::SegmentFilter,
     read::{ReadView, ShardView},
 };
+use holdfast_scan::KeyScope;
 use holdfast_segment::RowRef;
 use holdfast_types::{
     Code, Failure, FieldId, Lsn, ManifestVersion, PartitionId, SegmentId, Timestamp,
@@ -22,7 +23,7 @@ use tokio::time::timeout;
 use crate::{
     node::Node,
     opening::Purpose,
-    reading::{Part, Reading},
+    reading::{Needs, Part, Reading},
     shard::{Phase, ServedShard},
     view::{Extent, OpenSegment, View},
 };
@@ -74,7 +75,7 @@ impl Node {
         }
     }
 
-    async fn wait_for_log(&self, shard: &ServedShard, lsn: Lsn) -> Result<(), Failure> {
+    pub(crate) async fn wait_for_log(&self, shard: &ServedShard, lsn: Lsn) -> Result<(), Failure> {
         let reached = self.with_timeout(shard.applied.wait_for(lsn), || {
             let applied = shard.applied.upto().unwrap_or(Lsn(0));
             format!(
@@ -108,8 +109,8 @@ impl Node {
         })
     }
 
-    /// What a read needs of a segment that is not open. `searched` is its vector field.
-    fn extent_of_read(&self, searched: Option<FieldId>) -> Extent {
+    /// What a read needs of a segment that is not open. It uses the indexes of the fields `searched`.
+    pub(crate) fn extent_of_read(&self, searched: impl IntoIterator<Item = FieldId>) -> Extent {
         if self.loader.reads_by_ranges() {
             Extent::Ranges {
                 columns: BTreeSet::new(),
@@ -141,8 +142,23 @@ impl Node {
         let parts = view.shards.iter();
         let parts = parts.map(|requested| self.read_shard(&shards, &meta, requested, at, wanted));
         let parts = try_join_all(parts).await?;
-        let extent = self.extent_of_read(searched);
-        Ok(Reading::new(Arc::clone(self), meta, extent, parts))
+        let needs_all_keys = view.namespace.is_none() && meta.schema.has_namespaces();
+        let extent = self.extent_of_read(
+            searched
+                .into_iter()
+                .chain(needs_all_keys.then(|| meta.schema.primary().id)),
+        );
+        let needs = Needs {
+            meta,
+            extent,
+            namespace: view.namespace.clone(),
+            searched,
+        };
+        let mut reading = Reading::new(Arc::clone(self), needs, parts);
+        reading
+            .narrow(&KeyScope::of_namespace(view.namespace.as_ref()))
+            .await?;
+        Ok(reading)
     }
 
     async fn read_shard(

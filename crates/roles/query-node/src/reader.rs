@@ -11,13 +11,17 @@ use holdfast_node_api::{
         PartialGroups, RowSet, SortedRows, TermStatistics,
     },
 };
-use holdfast_scan::Summarizer;
-use holdfast_segment::{Groups, QuerySpec, SearchSpec, Summary, TermSpec, TopRows};
+use holdfast_scan::{KeyScope, Summarizer};
+use holdfast_segment::{Groups, QuerySpec, Summary, TermSpec, TopRows};
 use holdfast_types::{Failure, Timestamp, TtlCutoff};
 
 use crate::QueryNodeService;
 
-fn later(ttl_before: Option<TtlCutoff>, truncated: Option<Timestamp>) -> Option<TtlCutoff> {
+/// Extends a cutoff for expired rows to those that a truncation has removed.
+pub(crate) fn later(
+    ttl_before: Option<TtlCutoff>,
+    truncated: Option<Timestamp>,
+) -> Option<TtlCutoff> {
     let TtlCutoff { written, field } = ttl_before.unwrap_or_default();
     TtlCutoff::new(written.max(truncated), field)
 }
@@ -37,6 +41,9 @@ impl QueryNodeService {
         let components = &self.0.components;
         let mut total = Summarizer::new(summary, &meta.schema, &components.budget);
         let mut reading = self.0.read(view, share, spec.at, None).await?;
+        reading
+            .narrow(&KeyScope::of_query(spec, &meta.schema))
+            .await?;
         while let Some((truncated, segments)) = reading.next().await? {
             let spec = Arc::new(QuerySpec {
                 ttl_before: later(spec.ttl_before, truncated),
@@ -56,29 +63,22 @@ impl Reader for QueryNodeService {
             segment_filter: share,
             spec,
         } = search;
-        let mut found = Vec::new();
+
         let mut reading = self
             .0
             .read(&view, &share, spec.at, Some(spec.field))
             .await?;
-        while let Some((truncated, segments)) = reading.next().await? {
-            let spec = match truncated {
-                None => Arc::clone(&spec),
-                Some(_) => Arc::new(SearchSpec {
-                    ttl_before: later(spec.ttl_before, truncated),
-                    ..SearchSpec::clone(&spec)
-                }),
-            };
-            self.0.calibrate_later(&segments, &spec);
-            found.push(holdfast_scan::search(&self.0.components.pool, segments, &spec).await?);
-        }
+        reading
+            .narrow(&KeyScope::of_search(&spec, &reading.meta().schema))
+            .await?;
+        let hits = self.0.search(reading, &spec).await?;
         if let Some(shard) = self.0.first_shard(view.collection) {
             shard
                 .searches
                 .lock()
                 .add(self.0.components.clock.monotonic());
         }
-        Ok(holdfast_segment::merge_hit_lists(found, &spec))
+        Ok(hits)
     }
 
     async fn query(&self, query: NodeQuery) -> Result<RowSet, Failure> {
@@ -91,6 +91,9 @@ impl Reader for QueryNodeService {
         let meta = self.0.meta(view.collection)?;
         let mut parts = Vec::new();
         let mut reading = self.0.read(&view, &share, spec.at, None).await?;
+        reading
+            .narrow(&KeyScope::of_query(&spec, &reading.meta().schema))
+            .await?;
         while let Some((truncated, segments)) = reading.next().await? {
             let scan = holdfast_scan::Query {
                 spec: Arc::new(QuerySpec {
@@ -115,6 +118,9 @@ impl Reader for QueryNodeService {
         } = query;
         let mut rows = 0;
         let mut reading = self.0.read(&view, &share, spec.at, None).await?;
+        reading
+            .narrow(&KeyScope::of_query(&spec, &reading.meta().schema))
+            .await?;
         while let Some((truncated, segments)) = reading.next().await? {
             let spec = Arc::new(QuerySpec {
                 ttl_before: later(spec.ttl_before, truncated),

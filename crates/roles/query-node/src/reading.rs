@@ -4,13 +4,15 @@ use std::sync::Arc;
 
 use futures::future::try_join_all;
 use holdfast_meta::CollectionMeta;
+use holdfast_scan::KeyScope;
 use holdfast_segment::SealedSegment;
 use holdfast_storage::SegmentEntry;
-use holdfast_types::{Failure, Timestamp};
+use holdfast_types::{Failure, FieldId, Namespace, Pk, Timestamp};
 
 use crate::{
     node::Node,
     opening::Purpose,
+    outline::Outline,
     shard::ServedShard,
     view::{Extent, OpenSegment, View},
 };
@@ -27,11 +29,27 @@ pub(crate) struct Part {
     pub(crate) truncated: Option<Timestamp>,
 }
 
+/// At most this many lookups in Bloom filters are made while a shard is locked.
+const BLOOM_LOOKUPS_MAX: usize = 16_384;
+
+/// A segment of a read: the position of its part, and its position in that part's view.
+pub(crate) type Place = (usize, usize);
+
+/// What a read needs of each of its segments.
+#[derive(Clone)]
+pub(crate) struct Needs {
+    pub(crate) meta: Arc<CollectionMeta>,
+    pub(crate) extent: Extent,
+    /// The only namespace whose rows the read sees.
+    pub(crate) namespace: Option<Namespace>,
+    /// The vector field that the read compares.
+    pub(crate) searched: Option<FieldId>,
+}
+
 /// A read in progress.
 pub(crate) struct Reading {
     node: Arc<Node>,
-    meta: Arc<CollectionMeta>,
-    extent: Extent,
+    needs: Needs,
     parts: Vec<Part>,
     /// The last batch. Its room in the cache stays taken until the next one is asked for.
     held: Vec<Arc<OpenSegment>>,
@@ -59,20 +77,77 @@ impl Part {
 }
 
 impl Reading {
-    pub(crate) fn new(
-        node: Arc<Node>,
-        meta: Arc<CollectionMeta>,
-        extent: Extent,
-        parts: Vec<Part>,
-    ) -> Self {
+    pub(crate) fn new(node: Arc<Node>, needs: Needs, parts: Vec<Part>) -> Self {
         Self {
             node,
-            meta,
-            extent,
+            needs,
             parts,
             held: Vec::new(),
             has_begun: false,
         }
+    }
+
+    pub(crate) fn meta(&self) -> &CollectionMeta {
+        &self.needs.meta
+    }
+
+    /// Leaves out the segments that have none of the keys in `scope`, without opening any.
+    pub(crate) async fn narrow(&mut self, scope: &KeyScope<'_>) -> Result<(), Failure> {
+        if scope.is_unlimited() {
+            return Ok(());
+        }
+        for Part {
+            shard, view, left, ..
+        } in &mut self.parts
+        {
+            if let Some(keys) = scope
+                .keys()
+                .filter(|keys| keys.len() * left.len() <= BLOOM_LOOKUPS_MAX)
+            {
+                let hashes: Vec<u64> = keys.iter().map(Pk::stable_hash).collect();
+                shard.retain_with_keys(view, left, &hashes);
+            }
+            for at in std::mem::take(left) {
+                let entry = &view.entries()[at];
+                let outline = &view.outlines[at];
+                let bounds = match outline.bounds(entry) {
+                    Some(bounds) => bounds,
+                    None => {
+                        Box::pin(outline.decrypt_bounds(&self.node.components.store, entry)).await?
+                    }
+                };
+                if !scope.rules_out(&bounds.pk_min, &bounds.pk_max) {
+                    left.push(at);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The segments that were not returned yet.
+    pub(crate) fn segments(&self) -> impl Iterator<Item = (Place, &SegmentEntry, &Outline)> {
+        self.parts
+            .iter()
+            .enumerate()
+            .flat_map(|(number, Part { view, left, .. })| {
+                left.iter()
+                    .map(move |&at| ((number, at), &view.entries()[at], &*view.outlines[at]))
+            })
+    }
+
+    /// A read of only these of the segments.
+    pub(crate) fn only(&self, places: &[Place]) -> Self {
+        let empty = |part: &Part| Part {
+            shard: Arc::clone(&part.shard),
+            view: Arc::clone(&part.view),
+            left: Vec::new(),
+            truncated: part.truncated,
+        };
+        let mut parts: Vec<Part> = self.parts.iter().map(empty).collect();
+        for &(part, at) in places {
+            parts[part].left.push(at);
+        }
+        Self::new(Arc::clone(&self.node), self.needs.clone(), parts)
     }
 
     /// The next segments, with every delete that was applied when the read began. There is at least
@@ -86,8 +161,12 @@ impl Reading {
             }
         }
         let node = &self.node;
-        let meta = &self.meta;
-        let extent = &self.extent;
+        let Needs {
+            meta,
+            extent,
+            namespace,
+            searched,
+        } = &self.needs;
         let truncated = self.parts.first().and_then(|part| part.truncated);
         let now = node.components.clock.monotonic();
         let mut closed = Vec::new();
@@ -131,6 +210,16 @@ impl Reading {
             open.segment.update_schema(&meta.schema);
             Arc::clone(&open.segment)
         });
-        Ok(Some((truncated, segments.collect())))
+        let mut segments: Vec<_> = segments.collect();
+        if let Some(namespace) = namespace {
+            segments = Box::pin(holdfast_scan::in_namespace(
+                &node.components.pool,
+                segments,
+                namespace,
+                *searched,
+            ))
+            .await?;
+        }
+        Ok(Some((truncated, segments)))
     }
 }

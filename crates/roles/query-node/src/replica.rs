@@ -8,7 +8,7 @@ use holdfast_node_api::{
     replica::{ListSegmentsRequest, ListedSegment, ReplicaHits, ReplicaSearch, SegmentList},
 };
 use holdfast_segment::merge_hit_lists;
-use holdfast_types::{Code, CollectionId, Failure, ManifestVersion};
+use holdfast_types::{Code, CollectionId, Failure, ManifestVersion, Namespace};
 
 use crate::{QueryNodeService, node::Node};
 
@@ -81,7 +81,7 @@ impl QueryNodeService {
 }
 
 impl Node {
-    pub(crate) fn list_segments(
+    pub(crate) async fn list_segments(
         &self,
         request: &ListSegmentsRequest,
     ) -> Result<SegmentList, Failure> {
@@ -99,12 +99,25 @@ impl Node {
         if view.entries().len() > request.limit as usize {
             return Ok(SegmentList::default());
         }
-        let segments = view.entries().iter().map(|entry| ListedSegment {
-            id: entry.id.0,
-            partition: (!entry.is_mixed()).then_some(entry.partition.0),
-        });
+        let has_namespaces = self.meta(shard.id.collection)?.schema.has_namespaces();
+        let mut segments = Vec::new();
+        for entry in view.entries() {
+            let mut namespace_hashes = Vec::new();
+            if has_namespaces {
+                let bounds = self.components.store.bounds(entry).await?;
+                let ends = [&bounds.pk_min, &bounds.pk_max]
+                    .into_iter()
+                    .filter_map(Namespace::of_key);
+                namespace_hashes.extend(ends.map(|namespace| namespace.stable_hash()));
+            }
+            segments.push(ListedSegment {
+                id: entry.id.0,
+                partition: (!entry.is_mixed()).then_some(entry.partition.0),
+                namespace_hashes,
+            });
+        }
         Ok(SegmentList {
-            segments: segments.collect(),
+            segments,
             is_complete: true,
         })
     }

@@ -12,7 +12,8 @@ use holdfast_node_api::{
 use holdfast_runtime::{Clock, CpuPool, MemoryBudget, Shutdown};
 use holdfast_storage::{Manifests, Store};
 use holdfast_types::{
-    ChannelId, Code, CollectionId, Failure, FieldId, ManifestVersion, SegmentId, ShardId, Timestamp,
+    ChannelId, Code, CollectionId, Failure, FieldId, ManifestVersion, Namespace, SegmentId,
+    ShardId, Timestamp,
 };
 use holdfast_wal::Wal;
 
@@ -20,6 +21,7 @@ use crate::{
     assignment::Membership,
     node::Node,
     options::Options,
+    prewarm_namespace::Task,
     shard::{Phase, ServedShard},
     view::Extent,
 };
@@ -202,7 +204,16 @@ impl QueryNode for QueryNodeService {
         collection: CollectionId,
         fields: &[FieldId],
         until: Timestamp,
+        namespace: Option<Namespace>,
     ) -> Result<LoadProgress, Failure> {
+        if let Some(namespace) = namespace {
+            return self.0.prewarm_namespace(Task {
+                collection,
+                namespace,
+                fields: fields.to_vec(),
+                until,
+            });
+        }
         let meta = self.0.meta(collection)?;
         let mut loaded = 0;
         let mut total = 0;
@@ -243,7 +254,7 @@ impl QueryNode for QueryNodeService {
     }
 
     async fn list_segments(&self, request: &ListSegmentsRequest) -> Result<SegmentList, Failure> {
-        self.0.list_segments(request)
+        self.0.list_segments(request).await
     }
 
     async fn search_replica(&self, request: ReplicaSearch) -> Result<ReplicaHits, Failure> {

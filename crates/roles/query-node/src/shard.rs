@@ -14,6 +14,7 @@ use std::{
 };
 
 use holdfast_runtime::{MemoryBudget, MemoryKind, Reservation};
+use holdfast_segment::SealedSegment;
 use holdfast_storage::{Manifest, SegmentEntry};
 use holdfast_types::{
     ChannelId, Code, Failure, Lsn, ManifestVersion, PkList, SegmentId, ShardId, Timestamp,
@@ -72,13 +73,8 @@ struct State {
 impl State {
     /// See [`ServedShard::new_view`].
     fn new_view(&mut self, manifest: Option<Arc<Manifest>>, schema_version: i32) -> Arc<View> {
-        let view = Arc::new(View {
-            version: manifest.as_ref().map_or(ManifestVersion(0), |m| m.version),
-            manifest,
-            schema_version,
-            generation: self.generation,
-            selections: Default::default(),
-        });
+        let newest = self.views.back().map(|(view, _)| &**view);
+        let view = Arc::new(View::new(manifest, schema_version, self.generation, newest));
         self.live.push(Arc::downgrade(&view));
         view
     }
@@ -501,6 +497,20 @@ impl ServedShard {
             extent.add_ranges(&slot.open.extent);
         }
         extent
+    }
+
+    /// Removes from `places` the open segments whose Bloom filters have none of these hashes of keys.
+    pub(crate) fn retain_with_keys(&self, view: &View, places: &mut Vec<usize>, hashes: &[u64]) {
+        // Each step has a loop of its own, so that its cache misses overlap.
+        let ids: Vec<_> = places.iter().map(|at| view.entries()[*at].id).collect();
+        let state = self.state.lock();
+        let slots: Vec<_> = ids.iter().map(|id| state.open.get(id)).collect();
+        let open: Vec<_> = slots.iter().map(|it| Some(&*(*it)?.open.segment)).collect();
+        let mut may_have = SealedSegment::may_have_keys(&open, hashes).into_iter();
+        // A lost page reads as zeros, and would hide keys.
+        if !holdfast_storage::is_any_damaged() {
+            places.retain(|_| may_have.next() == Some(true));
+        }
     }
 
     /// Those of the wanted segments that are open to this extent, with every delete that was applied.

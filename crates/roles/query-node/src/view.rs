@@ -1,6 +1,9 @@
 //! One manifest version, and the segments that are opened for it.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+};
 
 use holdfast_node_api::placement::{SegmentFilter, Selections};
 use holdfast_segment::SealedSegment;
@@ -9,7 +12,7 @@ use holdfast_types::{
     Code, Failure, FieldId, IndexId, Lsn, ManifestVersion, PartitionId, Timestamp,
 };
 
-use crate::room::Share;
+use crate::{outline::Outline, room::Share};
 
 /// How much of a segment is local.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,7 +23,8 @@ pub(crate) enum Extent {
     Ranges {
         /// The fields whose values were fetched in advance.
         columns: BTreeSet<FieldId>,
-        /// The fields whose indexes are open. Those of scalar fields always are.
+        /// The fields whose indexes are open. Those of scalar fields always are. The Keys file counts as
+        /// the index of the stored key of namespaces.
         indexes: BTreeSet<FieldId>,
     },
 }
@@ -110,9 +114,42 @@ pub(crate) struct View {
     /// See [`ServedShard::reset`].
     pub(crate) generation: u64,
     pub(crate) selections: Selections,
+    /// One for each segment of the manifest.
+    pub(crate) outlines: Vec<Arc<Outline>>,
 }
 
 impl View {
+    /// Creates a view, which takes over what `before` knows about its segments.
+    pub(crate) fn new(
+        manifest: Option<Arc<Manifest>>,
+        schema_version: i32,
+        generation: u64,
+        before: Option<&Self>,
+    ) -> Self {
+        let known = before.into_iter().flat_map(|view| {
+            view.entries()
+                .iter()
+                .map(|entry| entry.id)
+                .zip(&view.outlines)
+        });
+        let known: HashMap<_, _> = known.collect();
+        let entries = manifest
+            .as_ref()
+            .map_or(&[][..], |manifest| &manifest.segments);
+        let outlines = entries
+            .iter()
+            .map(|entry| known.get(&entry.id).copied().cloned().unwrap_or_default())
+            .collect();
+        Self {
+            version: manifest.as_ref().map_or(ManifestVersion(0), |m| m.version),
+            manifest,
+            schema_version,
+            generation,
+            selections: Selections::default(),
+            outlines,
+        }
+    }
+
     pub(crate) fn covers(&self) -> Lsn {
         self.manifest.as_ref().map_or(Lsn(0), |m| m.covers_lsn)
     }

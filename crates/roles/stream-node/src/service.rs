@@ -451,6 +451,12 @@ impl StreamNodeService {
         for segment in &segments {
             segment.rows.update_schema(&meta.schema);
         }
+        if let Some(namespace) = &view.namespace {
+            return Ok(segments
+                .iter()
+                .filter_map(|it| it.in_namespace(namespace))
+                .collect());
+        }
         Ok(segments)
     }
 }

@@ -39,6 +39,8 @@ struct Folded {
     from: Lsn,
     /// The new Deletes file and its number of rows, unless the logs delete none of the segment.
     deletes: Option<(ObjectInfo, u64)>,
+    /// The earliest timestamp in the logs that the segment lacked.
+    earliest: Option<Timestamp>,
 }
 
 impl WorkerService {
@@ -66,7 +68,16 @@ impl WorkerService {
                 deletes = Some((object, rows));
             }
             let from = entry.deletes_lsn;
-            folded.insert(entry.id, Folded { from, deletes });
+            let lacked = logs.iter().filter(|log| log.last_lsn > from);
+            let earliest = lacked.map(|log| log.min_ts).min();
+            folded.insert(
+                entry.id,
+                Folded {
+                    from,
+                    deletes,
+                    earliest,
+                },
+            );
         }
         let created = self.now();
         let next = |current: Option<&Manifest>| with_folded(current, &folded, upto, created);
@@ -172,7 +183,13 @@ fn with_folded(
         };
         entry.deletes_lsn = upto;
         if let Some((object, rows)) = &folded.deletes {
+            // If it is unknown when earlier rows died, it must stay so: `None` is the minimum.
+            let first_delete = match entry.deleted_rows {
+                0 => folded.earliest,
+                _ => entry.first_delete.min(folded.earliest),
+            };
             entry.set_deletes(object.clone(), *rows);
+            entry.first_delete = first_delete;
         }
     }
     remove_absorbed(&mut next);

@@ -8,6 +8,7 @@ use std::{
     sync::Arc,
 };
 
+use self::division::Dividing;
 use holdfast_meta::{CollectionMeta, KeyPartitions, partition_key};
 use holdfast_node_api::worker::{Compacted, CompactionJob, JobOutcome};
 use holdfast_runtime::{MemoryKind, Reservation};
@@ -16,7 +17,7 @@ use holdfast_segment::{Merge, RetiredSource, SealedSegment, SegmentFiles};
 use holdfast_storage::{
     Bounds, FileEntry, Manifest, NextManifest, SegmentEntry, Store, Uncommitted, paths,
 };
-use holdfast_types::{Failure, FileRole, Lsn, PartitionId, Pk, SegmentId, Timestamp};
+use holdfast_types::{Failure, FileRole, Lsn, PartitionId, Pk, Sector, SegmentId, Timestamp};
 use metrics::{counter, histogram};
 
 use self::parts::{Merging, Part};
@@ -25,6 +26,7 @@ use crate::{
     service::{Components, OBSOLETE, WorkerService, no_longer_listed, obsolete_or},
 };
 
+mod division;
 mod parts;
 
 /// Merges are urgent when deletes of served segments take more than the memory budget divided by
@@ -114,6 +116,17 @@ impl WorkerService {
         let partition = sources[0].partition;
         let is_mixed = (sources.iter()).any(|s| s.is_mixed() || s.partition != partition);
         let mixing = is_mixed.then(|| self.mixing(&meta, &sources)).transpose()?;
+        let dividing = match (&job.division, &sources[..]) {
+            (Some(division), _) => {
+                let sector = sources[0].sector;
+                Some(Box::pin(Dividing::prepare(store, &meta, &manifest, sector, division)).await?)
+            }
+            (None, [only]) if job.parts == 1 => {
+                Box::pin(Dividing::in_place(store, &meta, only)).await?
+            }
+            (None, _) => None,
+        };
+        let is_dividing = dividing.is_some();
         let needed = memory::of_merge(&meta.schema, &sources);
         // Narrow rows take more memory than disk. A merge that drops most of them must not wait for that.
         let stored: u64 = sources.iter().map(|s| s.bytes).sum();
@@ -137,9 +150,10 @@ impl WorkerService {
         let cancel = CancelOnDrop::new();
         let flag = cancel.flag();
         // The job holds the memory, because it may outlive this call for a moment.
-        let choosing = pool.run(move || {
+        let choose = move || {
             let mut rows = Merge::new(&segments, drop_before, &schema, expired, &flag)?;
             let retired = rows.retire_sources(|source| may_retire[source]);
+            let sectors = dividing.map(|it| it.divide(&mut rows, &flag)).transpose()?;
             let (rows, partitions) = match mixing {
                 Some(mixing) => mixing.divide(rows, count as usize)?,
                 None => (rows.divided(count as usize)?, Vec::new()),
@@ -150,24 +164,25 @@ impl WorkerService {
                 sources: segments,
                 memory,
             };
-            Ok::<_, Failure>((Arc::new(merging), partitions, retired))
-        });
-        let (merging, partitions, retired) = choosing.await??;
+            Ok::<_, Failure>((Arc::new(merging), partitions, sectors, retired))
+        };
+        let (merging, partitions, sectors, retired) = if is_dividing {
+            pool.run_parallel(choose).await??
+        } else {
+            pool.run(choose).await??
+        };
         let dropped = merging.rows.dropped();
         let parts = self.build_parts(&meta, &sources, merging).await?;
-        let clustering_run = match (&parts[..], &sources[..]) {
-            _ if is_mixed => None,
-            ([first, _, ..], _) => Some(first.id),
-            (_, [only]) => only.clustering_run,
-            _ => None,
-        };
+        let sectors = sectors.filter(|_| job.division.is_some());
+        let places = places_of(&parts, &sources, sectors, is_mixed);
         let attempt = Uncommitted::new(store);
         let mut targets = Vec::with_capacity(parts.len());
         let mut partitions = partitions.into_iter();
-        for part in parts {
+        for (part, (sector, clustering_run)) in parts.into_iter().zip(places) {
             let storing = self.store_part(&attempt, &meta, &manifest, &sources, part);
             let target = SegmentEntry {
                 clustering_run,
+                sector,
                 ..storing.await?
             };
             targets.push(target.in_partitions(partitions.next().unwrap_or_default()));
@@ -191,6 +206,14 @@ impl WorkerService {
                 histogram!("holdfast_worker_compaction_seconds").record(took.as_secs_f64());
                 let rows: u64 = targets.iter().map(|t| t.rows).sum();
                 tracing::info!(shard = %job.shard, version = manifest.map_or(0, |m| m.version.0), sources = sources.len(), targets = targets.len(), retired = added.len() - targets.len(), rows, ?took, "segments merged");
+                if let Some(division) = &job.division {
+                    let sector = format!("{:x}", sources[0].sector.number());
+                    if division.vector_field.is_some() {
+                        tracing::info!(shard = %job.shard, sector, division.to_children, "rows divided by vector");
+                    } else {
+                        tracing::info!(shard = %job.shard, sector, division.to_children, "rows divided by namespace");
+                    }
+                }
                 Ok(Compacted {
                     outcome: JobOutcome::Done,
                     target: targets.first().map(|t| t.id),
@@ -348,8 +371,34 @@ impl WorkerService {
                 _ => self.now().max(manifest.covers_ts),
             },
             retired_at: None,
+            sector: Sector::ROOT,
+            first_delete: None,
         })
     }
+}
+
+/// The sector and the run of each new segment. `sectors` is the result of the job's division.
+fn places_of(
+    parts: &[Part],
+    sources: &[SegmentEntry],
+    sectors: Option<Vec<Option<Sector>>>,
+    is_mixed: bool,
+) -> Vec<(Sector, Option<SegmentId>)> {
+    const NOWHERE: (Sector, Option<SegmentId>) = (Sector::ROOT, None);
+    let run = parts.first().map(|part| part.id);
+    let place = match (sectors, sources) {
+        (Some(sectors), _) => {
+            return sectors
+                .into_iter()
+                .map(|sector| sector.map_or(NOWHERE, |sector| (sector, run)))
+                .collect();
+        }
+        _ if is_mixed => NOWHERE,
+        _ if parts.len() > 1 => (Sector::ROOT, run),
+        (_, [only]) => (only.sector, only.clustering_run),
+        _ => NOWHERE,
+    };
+    vec![place; parts.len()]
 }
 
 /// The next manifest, with `targets` in place of `sources`. It omits the rows that were deleted up

@@ -25,6 +25,7 @@ mod search;
 mod space;
 mod write;
 
+pub(crate) use build::clusters;
 pub use build::{IvfParams, build_ivf};
 pub use calibrate::calibrate_ivf;
 pub use index::IvfIndex;

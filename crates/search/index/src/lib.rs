@@ -14,6 +14,7 @@
 //! | [`hnsw`]    | the graph index over dense vectors           |
 //! | [`ivf`]     | the IVF index over dense vectors       |
 //! | [`calibration`] | how far a search must go for a recall    |
+//! | [`centroids`] | clusters of rows, for whole segments       |
 //! | [`sparse`]  | inverted lists over sparse vectors           |
 //! | [`scalar`]  | indexes over scalar and array columns        |
 //! | [`rtree`]   | the index over the bounds of geometries      |
@@ -25,6 +26,7 @@
 mod aligned;
 pub mod allow;
 pub mod calibration;
+pub mod centroids;
 pub mod error;
 pub mod estimates;
 mod file;
@@ -46,6 +48,7 @@ pub mod vectors;
 
 pub use allow::{AllowedRows, BitSet};
 pub use calibration::RecallTarget;
+pub use centroids::{Centroids, Clustering, VectorAddress};
 pub use error::{BuildError, DamagedIndex};
 pub use estimates::{Estimate, Estimates, exact_distances};
 pub use flat::{BATCH_QUERIES, FlatCodes, flat_search, flat_search_batch};

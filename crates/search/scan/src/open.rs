@@ -182,7 +182,7 @@ async fn map_noting(
 /// arrays are copied at that time.
 fn is_checked_while_read(role: FileRole, meta: &CollectionMeta) -> bool {
     match role {
-        FileRole::Keys | FileRole::Deletes => true,
+        FileRole::Keys | FileRole::Deletes | FileRole::Namespaces | FileRole::Centroids => true,
         FileRole::Vector(field) => {
             let field = meta.schema.field_by_id(field);
             field.is_some_and(|field| field.data_type.element_or_self().is_dense_vector())

@@ -70,7 +70,7 @@ pub(crate) fn if_any<'a, S: Readable>(
 
 /// Runs `read` on the pool, fetching missing blocks and retrying until it completes. `segments` are
 /// the segments that it reads.
-async fn in_rounds<T: Send + 'static>(
+pub(crate) async fn in_rounds<T: Send + 'static>(
     pool: &CpuPool,
     segments: Vec<Arc<SealedSegment>>,
     read: impl Fn(&Cancel) -> Result<T, SegmentError> + Send + Sync + 'static,

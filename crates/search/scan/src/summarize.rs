@@ -183,6 +183,7 @@ impl Steps {
         let ranged = ranges::if_any(std::iter::once(segment)).and_then(|mut only| only.pop());
         let id = matching.segment;
         let holder = matching.holder;
+        let first_row = matching.first_row;
         let mut left = matching.rows.count() as u64;
         let mut first = 0;
         while left > 0 {
@@ -212,9 +213,9 @@ impl Steps {
                     Some(batch) => batch,
                     None => segment.fetch(&rows, &fields)?,
                 };
-                let row_ref = |row| RowRef {
+                let row_ref = |row: RowIdx| RowRef {
                     segment: id,
-                    row,
+                    row: RowIdx(first_row + row.0),
                     holder,
                 };
                 let rows: Vec<RowRef> = rows.into_iter().map(row_ref).collect();

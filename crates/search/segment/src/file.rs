@@ -11,12 +11,16 @@
 //! | [`frame`]   | the header and checksum table of Holdfast's own formats |
 //! | [`keys`]    | the sorted primary keys, with a Bloom filter            |
 //! | [`bloom`]   | a split-block Bloom filter                              |
+//! | [`namespaces`] | the rows of each namespace                           |
+//! | [`centroids`] | the vectors that stand for a segment in searches      |
 //! | [`deletes`] | the deleted rows, and when they were deleted            |
 
 pub(crate) mod arrow;
 pub(crate) mod blocks;
 pub(crate) mod bloom;
+pub(crate) mod centroids;
 pub(crate) mod deletes;
 pub(crate) mod frame;
 pub(crate) mod keys;
+pub(crate) mod namespaces;
 pub(crate) mod ranged;

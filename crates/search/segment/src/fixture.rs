@@ -348,6 +348,7 @@ pub(crate) fn query_spec() -> QuerySpec {
         after: None,
         at: Timestamp::MAX,
         ttl_before: None,
+        one_per_namespace: false,
     }
 }
 

@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 use arrow_array::RecordBatch;
 use holdfast_types::{
-    CollectionSchema, Lsn, PartitionId, Pk, PkList, SegmentId, Timestamp, columns,
+    CollectionSchema, Lsn, Namespace, PartitionId, Pk, PkList, SegmentId, Timestamp, columns,
 };
 use parking_lot::{RwLock, RwLockUpgradableReadGuard};
 
@@ -43,7 +43,9 @@ pub struct GrowingSegment {
     /// The schema of the rows in the segment.
     schema: Arc<CollectionSchema>,
     read_schema: ReadSchema,
-    state: RwLock<State>,
+    state: Arc<RwLock<State>>,
+    /// The only rows that reads see, ascending, if this is [the view of a namespace](Self::in_namespace).
+    only: Option<Vec<u32>>,
 }
 
 #[derive(Debug)]
@@ -68,14 +70,14 @@ impl GrowingSegment {
         partition: PartitionId,
         schema: Arc<CollectionSchema>,
     ) -> Self {
-        let keys = KeyMap::new(&schema.primary().data_type);
+        let keys = KeyMap::new(schema.primary());
         Self {
             id,
             shard,
             partition,
             read_schema: ReadSchema::new(Arc::clone(&schema)),
             schema,
-            state: RwLock::new(State {
+            state: Arc::new(RwLock::new(State {
                 chunks: Vec::new(),
                 keys,
                 rows: 0,
@@ -83,8 +85,27 @@ impl GrowingSegment {
                 bytes: 0,
                 timestamps: None,
                 lsn: Lsn::default(),
-            }),
+            })),
+            only: None,
         }
+    }
+
+    /// A view for one read, which sees only the rows that a namespace has so far. `None` if it has none.
+    #[must_use]
+    pub fn in_namespace(&self, namespace: &Namespace) -> Option<Self> {
+        let rows = self
+            .state
+            .read()
+            .keys
+            .rows_of_namespace(namespace.name())?
+            .to_vec();
+        Some(Self {
+            schema: Arc::clone(&self.schema),
+            read_schema: ReadSchema::new(self.read_schema.get()),
+            state: Arc::clone(&self.state),
+            only: Some(rows),
+            ..*self
+        })
     }
 
     /// The segment's id.

@@ -84,6 +84,7 @@ pub use cell::Cell;
 pub use error::{DamagedSegment, SegmentError};
 pub use explain::{Explanation, FilterMethod, FilterStep, Method, SearchWork};
 pub use fields::default_column;
+pub use file::centroids::SegmentCentroids;
 pub use filter::eval;
 pub use functions::{analyzers, function_output, min_hasher};
 pub use gather::gather;
@@ -92,7 +93,7 @@ pub use growing::{GrowingSegment, SealPlan, SealedRows, SegmentSize};
 pub use key_set::KeySet;
 #[cfg(test)]
 use merge::tests::{Merged, merge};
-pub use merge::{Merge, RetiredSource};
+pub use merge::{Destination, Merge, RetiredSource};
 pub use merge_results::{merge_fetched, merge_hit_lists, merge_hits, merge_rows};
 pub use past_deletes::{PastDeletes, StoredDeletes};
 pub use prefilter::Prefilter;
@@ -101,7 +102,7 @@ pub use rows::newest_of_each_key;
 pub use scratch::{Fill, Scratch};
 pub use sealed::{
     Candidates, Heads, Prefetch, RangedFiles, RangedIndex, SealedSegment, best_of_candidates,
-    blocks_of_likely_hits,
+    blocks_of_likely_hits, rules_out_keys,
 };
 pub use spec::{
     FoundRow, GroupBy, GroupValue, Hit, Holder, IndexBuild, IndexFile, JsonCast, MaxSimParams,

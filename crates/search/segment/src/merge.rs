@@ -1,14 +1,16 @@
 //! Compaction: merges several sealed segments into one, or divides their rows by the clustering key
 //! or by partitions.
 
+mod division;
+
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use holdfast_index::Cancel;
-use holdfast_types::{CollectionSchema, PartitionId, Pk, Timestamp, TtlCutoff};
+use holdfast_types::{CollectionSchema, FileRole, PartitionId, Pk, Timestamp, TtlCutoff};
 
 use crate::{
-    Scratch, SealedSegment, SegmentError, SegmentFiles, file,
+    Scratch, SealedSegment, SegmentError, SegmentFile, SegmentFiles, file,
     filter::ranges,
     functions,
     growing::DEAD_ROWS_MIN,
@@ -16,6 +18,8 @@ use crate::{
     vectors::VectorColumn,
     write::{self, Source, SourceRow},
 };
+
+pub use self::division::Destination;
 
 /// The rows of merged segments, as new segments that are written one at a time.
 pub struct Merge {
@@ -25,6 +29,8 @@ pub struct Merge {
     lengths: Vec<usize>,
     /// The rows of each new segment, sorted by key, then timestamp. None is empty.
     parts: Vec<Vec<SourceRow>>,
+    /// The Centroids file of each new segment. Empty unless the rows are placed by their vectors.
+    centroids: Vec<Bytes>,
     dropped: Option<Timestamp>,
 }
 
@@ -115,6 +121,7 @@ impl Merge {
         Ok(Self {
             schema: Arc::clone(schema),
             sources,
+            centroids: Vec::new(),
             lengths: segments.iter().map(|segment| segment.len()).collect(),
             parts: Vec::from_iter(Some(source_rows).filter(|rows| !rows.is_empty())),
             dropped,
@@ -258,7 +265,15 @@ impl Merge {
         cancel: &Cancel,
     ) -> Result<SegmentFiles, SegmentError> {
         let rows = self.parts.get(part).map_or(&[][..], Vec::as_slice);
-        write::write_with(Some(scratch), &self.schema, &self.sources, rows, cancel)
+        let mut segment =
+            write::write_with(Some(scratch), &self.schema, &self.sources, rows, cancel)?;
+        if let (Some(bytes), Some(stats)) = (self.centroids.get(part), &mut segment.stats) {
+            stats.bytes += bytes.len() as u64;
+            segment
+                .files
+                .push(SegmentFile::new(FileRole::Centroids, bytes.clone()));
+        }
+        Ok(segment)
     }
 
     /// For each source segment, maps its rows to their rows in the new segment `part`. `None` for

@@ -9,6 +9,7 @@
 //! | `open`       | verifies the files and checks that they belong together     |
 //! | `scalars`    | the scalar columns, mapped or read by ranges                |
 //! | `ranged`     | segments whose files are read by ranges                     |
+//! | `slice`      | the rows of one namespace, as a segment of their own        |
 //! | `visibility` | the deleted rows, and which rows are visible at a timestamp |
 //! | `indexes`    | opens index files, and evaluates conditions with them       |
 //! | `lookups`    | conditions whose rows are lists in a scalar index           |
@@ -44,6 +45,7 @@ mod query;
 mod ranged;
 mod scalars;
 mod search;
+mod slice;
 mod spatial;
 #[cfg(test)]
 mod tests;
@@ -62,6 +64,7 @@ use roaring::RoaringBitmap;
 
 pub use self::{
     candidates::{Candidates, Prefetch, best_of_candidates},
+    pruning::rules_out_keys,
     ranged::{Heads, RangedFiles, RangedIndex, blocks_of_likely_hits},
 };
 use self::{
@@ -101,7 +104,7 @@ struct Core {
     ranges: Ranges,
     unexpired: expiry::Unexpired,
     /// Names and bytes of the files that reads use, without indexes.
-    files: Vec<(String, Bytes)>,
+    files: Arc<[(String, Bytes)]>,
 }
 
 impl SealedSegment {
@@ -199,6 +202,10 @@ impl SealedSegment {
     /// defers the delete to the next read, and does not count those rows.
     pub fn delete(&self, keys: &PkList, ts: Timestamp) -> usize {
         let core = &self.core;
+        if let Some(namespaces) = core.keys.only_namespaces() {
+            core.deletes.write().delete_later(keys, ts, namespaces);
+            return 0;
+        }
         let versions = keys.iter().map(|key| core.keys.rows(&key));
         let versions: Vec<_> = versions.filter(|rows| !rows.is_empty()).collect();
         if versions.is_empty() {
@@ -209,7 +216,9 @@ impl SealedSegment {
             .into_iter()
             .map(|rows| match &core.scalars {
                 Scalars::Whole(_) => deletes.delete_key(rows, ts, |row| core.timestamp(row)),
-                Scalars::Ranged(_) => deletes.delete_by_range(rows, ts, &core.stats),
+                Scalars::Ranged(_) | Scalars::Slice(..) => {
+                    deletes.delete_by_range(rows, ts, &core.stats)
+                }
             })
             .sum()
     }
@@ -320,6 +329,7 @@ impl Core {
         })?;
         for (hit, ts) in hits.iter_mut().zip(timestamps) {
             hit.ts = ts;
+            hit.row.row.0 += self.scalars.first_row();
         }
         Ok(hits)
     }
@@ -347,8 +357,11 @@ impl Core {
             .field_by_id(field)
             .filter(|f| f.data_type.has_vectors())
         {
-            // Use the Keys file, which is always loaded, unlike the key column.
-            None if field == schema.primary().id && matches!(self.scalars, Scalars::Ranged(_)) => {
+            // Keys that are loaded need no fetching, unlike the key column.
+            None if field == schema.primary().id
+                && self.scalars.is_ranged()
+                && self.keys.only_namespaces().is_none() =>
+            {
                 Ok(self.keys.column(rows))
             }
             None => self.scalars.gather(&schema, field, rows),

@@ -242,6 +242,9 @@ pub struct QuerySpec {
     pub limit: Option<usize>,
     /// Only rows with a greater key than this.
     pub after: Option<Pk>,
+    /// Whether each segment returns only the first matching row of a namespace. That is enough to
+    /// list the namespaces.
+    pub one_per_namespace: bool,
     /// Only rows that are visible at this timestamp.
     pub at: Timestamp,
     /// The cutoff for the time to live. Expired rows are not returned.
@@ -340,6 +343,17 @@ pub struct SegmentFile {
     pub name: String,
     /// The content, memory-mapped or owned. Not copied if its address is a multiple of 64.
     pub bytes: Bytes,
+}
+
+impl SegmentFile {
+    /// A new file, which is named after its role.
+    pub(crate) fn new(role: FileRole, bytes: Bytes) -> Self {
+        Self {
+            role,
+            name: role.to_string(),
+            bytes,
+        }
+    }
 }
 
 /// Statistics of a segment, for the manifest.

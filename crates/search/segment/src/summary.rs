@@ -29,6 +29,8 @@ pub struct MatchingRows {
     pub segment: SegmentId,
     /// The kind of node that has the segment.
     pub holder: Holder,
+    /// The number by which a [`RowRef`] names the first row. It is not 0 for the slice of a namespace.
+    pub first_row: u32,
     /// One bit per row, set if the row matches.
     pub rows: BitSet,
 }

@@ -134,6 +134,50 @@ impl VectorColumn {
         self.lists.as_ref()
     }
 
+    /// The vectors of adjacent rows of the segment, numbered from the first of them. They are not copied.
+    pub(crate) fn slice(&self, rows: Range<usize>) -> Result<Self, SegmentError> {
+        let (lists, rows) = match self.lists() {
+            Some(lists) => {
+                let (lists, elements) = lists.slice(rows)?;
+                (Some(lists), elements)
+            }
+            None => (None, rows),
+        };
+        let position = |row| {
+            self.rows()
+                .map_or(row, |all| all.partition_point(|it| (*it as usize) < row))
+        };
+        let positions = position(rows.start)..position(rows.end);
+        let in_memory = if self.is_ranged() {
+            0..0
+        } else {
+            positions.clone()
+        };
+        let own_rows = |all: &[u32]| {
+            UInt32Array::from_iter_values(
+                all[positions.clone()]
+                    .iter()
+                    .map(|row| row - rows.start as u32),
+            )
+        };
+        Ok(Self {
+            data_type: self.data_type,
+            dim: self.dim,
+            rows: self.rows().map(own_rows),
+            values: self.values.slice(in_memory.start, in_memory.len()),
+            bits: self
+                .bits
+                .as_ref()
+                .map(|bits| bits.slice(in_memory.start * self.dim, in_memory.len() * self.dim)),
+            ranged: self
+                .ranged
+                .as_ref()
+                .map(|ranged| Arc::new(ranged.slice(positions))),
+            len: rows.len(),
+            lists,
+        })
+    }
+
     /// Number of vectors.
     pub(crate) fn positions(&self) -> usize {
         let ranged = self.ranged.as_ref();
@@ -316,6 +360,10 @@ impl VectorColumn {
         visible: Option<&BitSet>,
         cancel: &Cancel,
     ) -> Result<TermStatistics, SegmentError> {
+        if let Some(ranged) = &self.ranged {
+            let positions = visible.map(|rows| self.allowed_positions(rows));
+            return ranged.term_statistics(terms, positions.as_deref(), cancel);
+        }
         let VectorData::Sparse(rows) = self.data()? else {
             return Err(SegmentError::Invalid(format!(
                 "a {} has no terms",

@@ -113,11 +113,13 @@ pub(crate) fn write_with(
         (FileRole::Keys, file::keys::write(&keys)?),
         (FileRole::Deletes, file::deletes::write(&deletes)),
     ] {
-        files.push(SegmentFile {
-            role,
-            name: role.to_string(),
-            bytes,
-        });
+        files.push(SegmentFile::new(role, bytes));
+    }
+    if schema.has_namespaces()
+        && let PkList::Str(keys) = &keys
+        && let Some(bytes) = file::namespaces::write(keys)
+    {
+        files.push(SegmentFile::new(FileRole::Namespaces, bytes));
     }
     let stats = SegmentStats {
         rows: source_rows.len() as u64,

@@ -133,6 +133,7 @@ impl Nodes {
                 shards,
                 partitions: None,
                 allows_standby: false,
+                namespace: None,
             },
         ))
     }
@@ -146,6 +147,7 @@ impl Nodes {
             after: None,
             at: ts,
             ttl_before: None,
+            one_per_namespace: false,
         });
         let query = NodeQuery {
             view: view.clone(),

@@ -605,6 +605,7 @@ impl Nodes {
                     expired_before: None,
                     parts: 1,
                     retires_sources: false,
+                    division: None,
                 };
                 self.worker.compact(job).await?;
             }
@@ -625,6 +626,7 @@ impl Nodes {
                 expired_before: None,
                 parts: 1,
                 retires_sources: false,
+                division: None,
             };
             self.worker.compact(job).await?;
         }

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from holdfast import wire
 from holdfast.connection import Connection
 from holdfast.errors import AdminError, IncompleteError
-from holdfast.results import Backup, ChangeBatch, History, Imported, Restored, RestoredRows
+from holdfast.results import Backup, ChangeBatch, History, Imported, Restored, RestoredNamespace, RestoredRows
 from holdfast.upload import ImportOptions, upload, write_parquet
 
 if TYPE_CHECKING:
@@ -104,15 +104,40 @@ class Admin:
         return wire.restored(self._task("restore_dropped", scope=self._named(collection), to_collection=to))
 
     def restore_rows(
-        self, collection: str, filter: str, *, at: datetime | str | int, dry_run: bool = False
+        self,
+        collection: str,
+        filter: str,
+        *,
+        at: datetime | str | int,
+        namespace: str | None = None,
+        dry_run: bool = False,
     ) -> RestoredRows:
         """Write the rows that matched a filter at a moment again, as they were then."""
-        rows = {**self._named(collection), "filter": filter, "at": wire.moment(at)}
+        rows = {**self._named(collection, namespace), "filter": filter, "at": wire.moment(at)}
         return wire.restored_rows(self._task("restore_rows", **rows, is_dry_run=dry_run))
 
-    def undo_delete(self, collection: str, delete_id: str, *, dry_run: bool = False) -> RestoredRows:
+    def restore_namespace(
+        self,
+        collection: str,
+        namespace: str,
+        *,
+        at: datetime | str | int | None = None,
+        backup: str | None = None,
+        location: str = "",
+        dry_run: bool = False,
+    ) -> RestoredNamespace:
+        """Give one namespace exactly its rows of a moment, or of a backup. Other namespaces stay as they are."""
+        if (at is None) == (backup is None):
+            raise ValueError("give either at or backup")
+        source = {"backup": {"name": backup, "location": location}} if at is None else {"at": wire.moment(at)}
+        report = self._task("restore_namespace", **self._named(collection, namespace), **source, is_dry_run=dry_run)
+        return wire.restored_namespace(report)
+
+    def undo_delete(
+        self, collection: str, delete_id: str, *, namespace: str | None = None, dry_run: bool = False
+    ) -> RestoredRows:
         """Bring back the rows of a delete in the ``history``, except those whose keys were written again since."""
-        report = self._task("undo_delete", **self._named(collection), id=delete_id, is_dry_run=dry_run)
+        report = self._task("undo_delete", **self._named(collection, namespace), id=delete_id, is_dry_run=dry_run)
         return wire.restored_rows(report)
 
     def backup(self, name: str, *, location: str = "", collections: list[str] | None = None) -> Backup:
@@ -144,13 +169,20 @@ class Admin:
         return wire.restored(self._task("restore", backup=backup, scope=self._named(collection), to_collection=to))
 
     def changes(
-        self, collection: str, *, since: datetime | None = None, cursor: str | None = None, follow: bool = False
+        self,
+        collection: str,
+        *,
+        since: datetime | None = None,
+        cursor: str | None = None,
+        follow: bool = False,
+        namespace: str | None = None,
     ) -> Iterator[ChangeBatch]:
         """Yield the changes after ``cursor``, or else after ``since``, or else from the first ``next`` on.
 
         It ends at the present, or with ``follow`` when the collection is dropped. A batch may have only a new cursor.
+        With ``namespace``, the inserts and deletes of all others are left out.
         """
-        request = {**self._named(collection), "wait_ms": FOLLOW_WAIT_MS if follow else 0}
+        request = {**self._named(collection, namespace), "wait_ms": FOLLOW_WAIT_MS if follow else 0}
         start: dict[str, Any] = {"cursor": cursor} if cursor else {"since_ms": since and wire.unix_ms(since)}
         answer = self._connection.call("changes", request | start)
         while True:
@@ -165,11 +197,12 @@ class Admin:
         """Call another route, such as ``jobs/list``, and return its JSON as it is."""
         return self._connection.call(route, request or {})
 
-    def _named(self, collection: str) -> dict[str, str]:
+    def _named(self, collection: str, namespace: str | None = None) -> dict[str, str]:
         # To the server, a restore without a collection is one of the whole database.
         if not collection:
             raise ValueError("the name of the collection is missing")
-        return {"database": self.database, "collection": collection}
+        names = {"database": self.database, "collection": collection}
+        return names if namespace is None else names | {"namespace": namespace}
 
     def _task(self, kind: str, **request: Any) -> Any:
         """Run a task, and return its report. Unlike one long request, polling outlasts a restart of the server."""

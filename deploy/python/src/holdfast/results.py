@@ -54,6 +54,14 @@ class RestoredRows:
 
 
 @dataclass(frozen=True)
+class RestoredNamespace(RestoredRows):
+    """The rows that were ``added`` since are deleted. Restoring the namespace to ``undo_at`` undoes it all."""
+
+    added: int
+    undo_at: datetime | None
+
+
+@dataclass(frozen=True)
 class Event:
     """Something that happened to a collection. ``at=timestamp - 1`` is the moment just before it."""
 
@@ -95,6 +103,7 @@ class Change:
     partition: str
     key: int | str | None
     data: dict[str, Any] | None
+    namespace: str | None = None
 
 
 @dataclass(frozen=True)

@@ -17,6 +17,7 @@ class ImportOptions(TypedDict, total=False):
     """Overrides of what the server infers. They mean the same as the flags of ``holdfast import``."""
 
     partition: str
+    namespace: str
     dry_run: bool
     key: str
     generate_key: bool

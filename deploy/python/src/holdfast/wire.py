@@ -6,7 +6,18 @@ import dataclasses
 from datetime import datetime, timedelta
 from typing import Any, TypeVar
 
-from holdfast.results import Backup, Change, ChangeBatch, Event, Field, History, Imported, Restored, RestoredRows
+from holdfast.results import (
+    Backup,
+    Change,
+    ChangeBatch,
+    Event,
+    Field,
+    History,
+    Imported,
+    Restored,
+    RestoredNamespace,
+    RestoredRows,
+)
 
 T = TypeVar("T")
 
@@ -45,6 +56,12 @@ def restored(report: dict[str, Any]) -> Restored:
 def restored_rows(report: dict[str, Any]) -> RestoredRows:
     """Read the report of a task that brings rows back."""
     return _build(RestoredRows, report["rows"], notes=report["notes"])
+
+
+def restored_namespace(report: dict[str, Any]) -> RestoredNamespace:
+    """Read the report of the task ``restore_namespace``. A dry run has nothing to undo."""
+    undo_at = report["rows"].get("undo_at")
+    return _build(RestoredNamespace, report["rows"], notes=report["notes"], undo_at=undo_at and _time(undo_at))
 
 
 def history(report: dict[str, Any]) -> History:

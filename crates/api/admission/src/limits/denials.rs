@@ -26,9 +26,8 @@ pub fn denial_of(call: &str) -> &'static [Denial] {
         | "RenameCollection"
         | "RestoreSnapshot" => &[Denial::CollectionDdl],
         "TruncateCollection" => &[Denial::CollectionDdl, Denial::Writing],
-        "CreatePartition" | "DropPartition" | "LoadPartitions" | "ReleasePartitions" => {
-            &[Denial::PartitionDdl]
-        }
+        "CreatePartition" | "DropPartition" | "LoadPartitions" | "ReleasePartitions"
+        | "CreateNamespace" | "DropNamespace" => &[Denial::PartitionDdl],
         "CreateIndex" | "AlterIndex" | "DropIndex" => &[Denial::Index],
         "Flush" => &[Denial::Flush],
         "ManualCompaction" => &[Denial::Compaction],

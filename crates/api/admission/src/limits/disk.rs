@@ -70,6 +70,12 @@ impl Tenant<'_> {
             let measuring = tokio::spawn(measure(shared, database, scope));
             drop(tokio::time::timeout(WAIT_MAX, measuring).await);
         }
+        // The name may be that of a namespace, whose rows are in the default partition.
+        let partition = if self.collection.schema.has_namespaces() {
+            ""
+        } else {
+            partition
+        };
         let Some((key, message)) = self.find_full(scope, &rules, of_partition, partition, coming)
         else {
             return Ok(());

@@ -9,7 +9,10 @@ use holdfast_meta::{
 };
 use holdfast_types::{
     Code, Failure,
-    backup::{BackupJob, BackupProgress, BackupScope, BackupTask, RestoreRows, UndoDelete},
+    backup::{
+        BackupJob, BackupProgress, BackupScope, BackupTask, RestoreNamespace, RestoreRows,
+        UndoDelete,
+    },
 };
 
 use super::{Limiter, MIB, Tenant, denials};
@@ -32,12 +35,14 @@ fn adds(task: &BackupTask) -> Adds<'_> {
     };
     match task {
         BackupTask::RestoreRows(it) if !it.is_dry_run => Adds::Rows(&it.collection),
+        BackupTask::RestoreNamespace(it) if !it.is_dry_run => Adds::Rows(&it.collection),
         BackupTask::UndoDelete(it) if !it.is_dry_run => Adds::Rows(&it.collection),
         BackupTask::Branch(_) | BackupTask::RestoreSnapshot(_) => Adds::Collection,
         BackupTask::Restore(it) => of(it.scope.as_ref()),
         BackupTask::RestoreAt(it) => of(it.scope.as_ref()),
         BackupTask::RestoreDropped { scope, .. } => of(Some(scope)),
         BackupTask::RestoreRows(_)
+        | BackupTask::RestoreNamespace(_)
         | BackupTask::UndoDelete(_)
         | BackupTask::Undo { .. }
         | BackupTask::Create(_)
@@ -118,6 +123,12 @@ impl Limiter {
     /// Returns false if no such limit applies.
     fn throttle(self: &Arc<Self>, task: &mut BackupTask) -> Result<bool, Failure> {
         let (BackupTask::RestoreRows(RestoreRows {
+            database,
+            collection,
+            bytes_per_second,
+            ..
+        })
+        | BackupTask::RestoreNamespace(RestoreNamespace {
             database,
             collection,
             bytes_per_second,

@@ -84,6 +84,9 @@ pub(crate) struct Create {
     /// As in `params`.
     #[serde(default, alias = "numPartitions")]
     partitions_num: Raw,
+    /// As in `schema`.
+    #[serde(default)]
+    enable_namespace: bool,
 }
 
 /// Settings of a new collection. Numbers and booleans may also be written as text.
@@ -167,6 +170,9 @@ struct Schema {
     /// Whether rows may have dynamic keys besides the fields.
     #[serde(default, alias = "enabledDynamicField")]
     enable_dynamic_field: bool,
+    /// Whether each row belongs to a namespace.
+    #[serde(default)]
+    enable_namespace: bool,
     /// Arrays of structs.
     #[serde(default)]
     struct_fields: Vec<Struct>,
@@ -191,7 +197,7 @@ impl Schema {
 pub(crate) async fn create(call: Call, mut request: Create) -> Result<Done<Nothing>, Refusal> {
     let mut indexes = std::mem::take(&mut request.index_params);
     let has_no_fields = request.schema.fields.is_empty() && request.schema.struct_fields.is_empty();
-    let schema = if has_no_fields {
+    let mut schema = if has_no_fields {
         let schema = from_dimension(&request)?;
         let vector = &schema.fields[1];
         if !indexes.iter().any(|index| index.field_name == vector.name) {
@@ -209,6 +215,7 @@ pub(crate) async fn create(call: Call, mut request: Create) -> Result<Done<Nothi
     } else {
         from_fields(&request)?
     };
+    schema.enable_namespace = request.enable_namespace || request.schema.enable_namespace;
     let database = request.db_name.clone();
     let collection = request.collection_name.clone();
     for index in &indexes {

@@ -44,6 +44,9 @@ pub(crate) struct Description {
     partitions_num: i64,
     consistency_level: &'static str,
     enable_dynamic_field: bool,
+    /// Whether each row belongs to a namespace.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    enable_namespace: bool,
     properties: Vec<Pair>,
 }
 
@@ -161,6 +164,7 @@ pub(crate) async fn describe(
         partitions_num: found.num_partitions,
         consistency_level: consistency_level.map_or("", |level| level.as_str_name()),
         enable_dynamic_field: schema.enable_dynamic_field,
+        enable_namespace: schema.enable_namespace,
         properties: pairs(found.properties),
     }))
 }

@@ -35,6 +35,9 @@ pub(crate) struct Query {
     #[serde(default)]
     db_name: String,
     collection_name: String,
+    /// The tenant, in a collection with namespaces.
+    #[serde(default)]
+    namespace: Option<String>,
     #[serde(default)]
     partition_names: Vec<String>,
     #[serde(default)]
@@ -88,6 +91,7 @@ pub(crate) async fn query(call: Call, request: Query) -> Result<RowsReply, Refus
         &milvus::QueryRequest {
             db_name: request.db_name,
             collection_name: request.collection_name,
+            namespace: request.namespace,
             partition_names: request.partition_names,
             expr: request.filter,
             expr_template_values: values,
@@ -108,6 +112,9 @@ pub(crate) struct Get {
     #[serde(default)]
     db_name: String,
     collection_name: String,
+    /// The tenant, in a collection with namespaces.
+    #[serde(default)]
+    namespace: Option<String>,
     #[serde(default)]
     partition_names: Vec<String>,
     /// One more partition.
@@ -137,6 +144,7 @@ pub(crate) async fn get(call: Call, mut request: Get) -> Result<RowsReply, Refus
         &milvus::QueryRequest {
             db_name: request.db_name,
             collection_name: request.collection_name,
+            namespace: request.namespace,
             partition_names: request.partition_names,
             expr,
             expr_template_values: values,

@@ -72,6 +72,9 @@ pub(crate) struct Search {
     #[serde(default)]
     db_name: String,
     collection_name: String,
+    /// The tenant, in a collection with namespaces.
+    #[serde(default)]
+    namespace: Option<String>,
     #[serde(default)]
     partition_names: Vec<String>,
     /// Query vectors: lists of numbers, sparse vectors as objects, others as base64. For `MAX_SIM`, lists of them.
@@ -207,6 +210,7 @@ pub(crate) async fn search(call: Call, request: Search) -> Result<RowsReply, Ref
     let request = milvus::SearchRequest {
         db_name: request.db_name,
         collection_name: request.collection_name,
+        namespace: request.namespace,
         partition_names: request.partition_names,
         dsl: request.filter,
         dsl_type: DslType::BoolExprV1.into(),
@@ -241,6 +245,9 @@ pub(crate) struct HybridSearch {
     #[serde(default)]
     db_name: String,
     collection_name: String,
+    /// The tenant, in a collection with namespaces.
+    #[serde(default)]
+    namespace: Option<String>,
     #[serde(default)]
     partition_names: Vec<String>,
     search: Vec<PartSearch>,
@@ -376,6 +383,7 @@ pub(crate) async fn hybrid(call: Call, request: HybridSearch) -> Result<RowsRepl
     let request = milvus::HybridSearchRequest {
         db_name: request.db_name,
         collection_name: request.collection_name,
+        namespace: request.namespace,
         partition_names: request.partition_names,
         requests,
         rank_params,

@@ -32,6 +32,9 @@ pub(crate) struct Rows {
     #[serde(default)]
     db_name: String,
     collection_name: String,
+    /// The tenant, in a collection with namespaces.
+    #[serde(default)]
+    namespace: Option<String>,
     #[serde(default)]
     partition_name: String,
     /// Objects with a value for each field, and dynamic keys.
@@ -120,6 +123,7 @@ pub(crate) async fn insert(call: Call, rows: Rows) -> Result<Written, Refusal> {
         milvus::InsertRequest {
             db_name: rows.db_name,
             collection_name: rows.collection_name,
+            namespace: rows.namespace,
             partition_name: rows.partition_name,
             fields_data: columns.columns,
             num_rows: columns.count,
@@ -164,6 +168,7 @@ pub(crate) async fn upsert(call: Call, rows: Rows) -> Result<Written, Refusal> {
             }),
             db_name: rows.db_name,
             collection_name: rows.collection_name,
+            namespace: rows.namespace,
             partition_name: rows.partition_name,
             fields_data: columns.columns,
             num_rows: columns.count,
@@ -263,6 +268,9 @@ pub(crate) struct Delete {
     #[serde(default)]
     db_name: String,
     collection_name: String,
+    /// The tenant, in a collection with namespaces.
+    #[serde(default)]
+    namespace: Option<String>,
     #[serde(default)]
     partition_name: String,
     #[serde(default)]
@@ -305,6 +313,7 @@ pub(crate) async fn delete(call: Call, request: Delete) -> Result<Done<Deleted>,
     let deleted = call.grpc(milvus::DeleteRequest {
         db_name: request.db_name,
         collection_name: request.collection_name,
+        namespace: request.namespace,
         partition_name: request.partition_name,
         expr,
         expr_template_values: values,

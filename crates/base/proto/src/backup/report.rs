@@ -304,11 +304,15 @@ fn rows_to_wire(rows: RestoredRows) -> pb::RestoredRows {
         deleted,
         changed,
         unchanged,
+        added,
+        undo_at,
     } = rows;
     pb::RestoredRows {
         deleted,
         changed,
         unchanged,
+        added,
+        undo_at: undo_at.map(|ts| ts.0),
     }
 }
 
@@ -317,11 +321,15 @@ fn rows_from_wire(wire: pb::RestoredRows) -> RestoredRows {
         deleted,
         changed,
         unchanged,
+        added,
+        undo_at,
     } = wire;
     RestoredRows {
         deleted,
         changed,
         unchanged,
+        added,
+        undo_at: undo_at.map(Timestamp),
     }
 }
 
@@ -449,6 +457,8 @@ mod tests {
                 deleted: 1,
                 changed: 2,
                 unchanged: 3,
+                added: Some(4),
+                undo_at: Some(Timestamp(5)),
             }),
             history: Some(History {
                 from: Timestamp(1),

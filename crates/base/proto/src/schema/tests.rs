@@ -406,7 +406,7 @@ fn features_that_are_not_built_are_refused_by_name() {
         "field x",
     );
     type Change = fn(&mut wire::CollectionSchema);
-    let changes: [(Change, &str); 5] = [
+    let changes: [(Change, &str); 4] = [
         (
             |s| {
                 s.functions = vec![wire::FunctionSchema {
@@ -423,7 +423,6 @@ fn features_that_are_not_built_are_refused_by_name() {
         ),
         (|s| s.do_physical_backfill = true, "physical backfill"),
         (|s| s.file_resource_ids = vec![1], "file resources"),
-        (|s| s.enable_namespace = true, "namespaces"),
     ];
     for (change, expect) in changes {
         let mut schema = with(field("x", 5, &[]));

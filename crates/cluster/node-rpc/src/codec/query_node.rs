@@ -3,7 +3,7 @@
 use holdfast_node_api::query_node::{LoadProgress, LoadedSegment};
 use holdfast_proto::internal::node as pb;
 use holdfast_types::{
-    CollectionId, Failure, FieldId, ManifestVersion, PartitionId, SegmentId, Timestamp,
+    CollectionId, Failure, FieldId, ManifestVersion, Namespace, PartitionId, SegmentId, Timestamp,
 };
 
 use super::{Malformed, WireMessage, size};
@@ -53,15 +53,16 @@ impl WireMessage for (CollectionId, Vec<ManifestVersion>) {
     }
 }
 
-impl WireMessage for (CollectionId, Vec<FieldId>, Timestamp) {
+impl WireMessage for (CollectionId, Vec<FieldId>, Timestamp, Option<Namespace>) {
     type Wire = pb::PrewarmRequest;
 
     fn into_wire(self) -> Result<pb::PrewarmRequest, Failure> {
-        let (collection, fields, until) = self;
+        let (collection, fields, until, namespace) = self;
         Ok(pb::PrewarmRequest {
             collection: collection.0,
             fields: fields.into_iter().map(|field| field.0).collect(),
             until: until.0,
+            namespace: namespace.map(|it| it.name().to_owned()),
         })
     }
 
@@ -70,9 +71,16 @@ impl WireMessage for (CollectionId, Vec<FieldId>, Timestamp) {
             collection,
             fields,
             until,
+            namespace,
         } = wire;
+        let namespace = super::read::namespace_from_wire(namespace.as_deref())?;
         let fields = fields.into_iter().map(FieldId).collect();
-        Ok((CollectionId(collection), fields, Timestamp(until)))
+        Ok((
+            CollectionId(collection),
+            fields,
+            Timestamp(until),
+            namespace,
+        ))
     }
 
     fn only_collection(&self) -> Option<CollectionId> {

@@ -14,8 +14,8 @@ use holdfast_segment::{
     TermStatistics,
 };
 use holdfast_types::{
-    CollectionId, Failure, FieldId, Lsn, ManifestVersion, MinHashParams, PartitionId, SegmentId,
-    Timestamp,
+    CollectionId, Failure, FieldId, Lsn, ManifestVersion, MinHashParams, Namespace, PartitionId,
+    SegmentId, Timestamp,
     limits::{MAX_LARGE_TOP_K, MAX_NQ},
 };
 
@@ -217,6 +217,12 @@ impl WireMessage for NodeFetch {
     }
 }
 
+pub(super) fn namespace_from_wire(name: Option<&str>) -> Result<Option<Namespace>, Malformed> {
+    name.map(Namespace::new)
+        .transpose()
+        .map_err(|failure| Malformed::new("namespace", failure.to_string()))
+}
+
 impl WireMessage for ReadView {
     type Wire = pb::ReadView;
 
@@ -225,6 +231,7 @@ impl WireMessage for ReadView {
             collection,
             shards,
             partitions,
+            namespace,
             allows_standby,
         } = self;
         let shard = |view: &ShardView| {
@@ -241,6 +248,7 @@ impl WireMessage for ReadView {
         };
         Ok(pb::ReadView {
             allows_standby,
+            namespace: namespace.map(|it| it.name().to_owned()),
             collection: collection.0,
             shards: shards.iter().map(shard).collect(),
             partitions: partitions.map(|only| pb::Partitions {
@@ -254,6 +262,7 @@ impl WireMessage for ReadView {
             collection,
             shards,
             partitions,
+            namespace,
             allows_standby,
         } = wire;
         let shard = |view| {
@@ -269,6 +278,7 @@ impl WireMessage for ReadView {
             }
         };
         Ok(Self {
+            namespace: namespace_from_wire(namespace.as_deref())?,
             collection: CollectionId(collection),
             shards: shards.into_iter().map(shard).collect(),
             partitions: partitions
@@ -542,10 +552,12 @@ fn query_to_wire(spec: &QuerySpec) -> Result<pb::QuerySpec, Failure> {
         fields,
         limit,
         after,
+        one_per_namespace,
         at,
         ttl_before,
     } = spec;
     Ok(pb::QuerySpec {
+        one_per_namespace: *one_per_namespace,
         filter: filter.as_deref().map(filter::to_wire),
         keys: keys.clone().map(WireMessage::into_wire).transpose()?,
         fields: fields.iter().map(|f| f.0).collect(),
@@ -564,11 +576,13 @@ fn query_from_wire(wire: pb::QuerySpec) -> Result<QuerySpec, Malformed> {
         fields,
         limit,
         after,
+        one_per_namespace,
         at,
         ttl_before,
         ttl_field,
     } = wire;
     Ok(QuerySpec {
+        one_per_namespace,
         filter: optional::<Predicate>("filter", filter)?.map(Arc::new),
         keys: optional("keys", keys)?,
         fields: fields.into_iter().map(FieldId).collect(),

@@ -56,6 +56,7 @@ impl WireMessage for CompactionJob {
             expired_before,
             parts,
             retires_sources,
+            division,
         } = self;
         Ok(pb::CompactionJob {
             collection: shard.collection.0,
@@ -66,6 +67,7 @@ impl WireMessage for CompactionJob {
             ttl_field: ttl::field(expired_before),
             parts,
             retires_sources,
+            division,
         })
     }
 
@@ -78,6 +80,7 @@ impl WireMessage for CompactionJob {
             expired_before,
             parts,
             retires_sources,
+            division,
             ttl_field,
         } = wire;
         Ok(Self {
@@ -90,6 +93,7 @@ impl WireMessage for CompactionJob {
             expired_before: ttl::from_wire(expired_before, ttl_field),
             parts,
             retires_sources,
+            division,
         })
     }
 }

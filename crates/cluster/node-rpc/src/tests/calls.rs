@@ -94,6 +94,7 @@ async fn ask_worker(worker: &dyn Worker) -> Vec<String> {
         expired_before: Some(Timestamp(8).into()),
         parts: 0,
         retires_sources: false,
+        division: None,
     };
     vec![
         debug(&worker.build_index(build).await),

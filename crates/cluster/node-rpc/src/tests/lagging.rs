@@ -102,6 +102,7 @@ async fn a_caller_catches_up_with_its_node_even_after_a_failed_call() {
         expired_before: None,
         parts: 1,
         retires_sources: false,
+        division: None,
     };
     let worker = remote.worker(&process.address());
     let before = early.snapshot().revision();

@@ -78,6 +78,7 @@ fn view() -> ReadView {
         shards: [shard].into(),
         partitions: None,
         allows_standby: false,
+        namespace: None,
     }
 }
 
@@ -147,6 +148,7 @@ pub(super) fn query() -> NodeQuery {
         after: Some(Pk::Int(-1)),
         at: Timestamp(5),
         ttl_before: Some(Timestamp(1).into()),
+        one_per_namespace: false,
     };
     NodeQuery {
         view: view(),

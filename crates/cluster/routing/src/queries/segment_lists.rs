@@ -14,7 +14,7 @@ use holdfast_node_api::{
     read::{ReadView, ShardView},
     replica::{ListSegmentsRequest, SegmentList},
 };
-use holdfast_types::{CollectionId, ManifestVersion, PartitionId, SegmentId};
+use holdfast_types::{CollectionId, ManifestVersion, Namespace, PartitionId, SegmentId};
 use tokio::time::{Instant, timeout};
 
 use super::{NODE_TIMEOUT, POLL_EVERY, RouterState, ranking::scramble};
@@ -53,10 +53,16 @@ impl RouterState {
         if let Some(partitions) = &mut partitions {
             partitions.sort_unstable();
         }
+        let namespace = view.namespace.as_ref().map(Namespace::stable_hash);
         let mut needed = Vec::new();
         for list in lists {
             let list = list.filter(|list| list.is_complete)?;
             let read = list.segments.iter().filter(|segment| {
+                if let (Some(hash), &[first, last]) = (namespace, &segment.namespace_hashes[..])
+                    && !(first..=last).contains(&hash)
+                {
+                    return false;
+                }
                 let both = partitions.as_ref().zip(segment.partition);
                 both.is_none_or(|(read, own)| read.binary_search(&PartitionId(own)).is_ok())
             });

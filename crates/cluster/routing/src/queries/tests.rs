@@ -102,6 +102,10 @@ impl fake::QueryNode for Node {
             return Err(Failure::new(Code::Unavailable, "no such call"));
         }
         let segments = (1..=SEGMENTS).map(|id| ListedSegment {
+            namespace_hashes: vec![
+                (id as u32 - 1) * (u32::MAX / SEGMENTS as u32),
+                id as u32 * (u32::MAX / SEGMENTS as u32) - 1,
+            ],
             id,
             partition: Some(id),
         });
@@ -259,6 +263,7 @@ impl World {
             }]),
             partitions: None,
             allows_standby: false,
+            namespace: None,
         }
     }
 
@@ -275,6 +280,7 @@ impl World {
             after: None,
             at: Timestamp(1),
             ttl_before: None,
+            one_per_namespace: false,
         };
         let query = NodeQuery {
             view,

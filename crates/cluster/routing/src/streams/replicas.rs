@@ -14,7 +14,7 @@ use holdfast_node_api::{
     stream_node::{ReadReport, Shards},
 };
 use holdfast_segment::{Holder, merge_hit_lists};
-use holdfast_types::{CollectionId, Failure};
+use holdfast_types::{CollectionId, Failure, ShardId};
 use metrics::counter;
 use tokio::time::{Instant, timeout};
 
@@ -192,14 +192,19 @@ impl StreamRouter {
     /// Periodically tells owners that replicas are reading their rows. Owners flush searched rows
     /// early, and keep flushed rows until reads have moved to the new version.
     pub(super) fn report_to_owners(&self, view: &ReadView, is_search: bool) {
-        let is_due = self.replicas.is_some()
-            && self
-                .standbys
-                .begin_report(view.collection, is_search, Instant::now());
-        let Some(Ok(meta)) = is_due.then(|| self.meta(view.collection)) else {
+        if self.replicas.is_none() {
             return;
-        };
+        }
+        let now = Instant::now();
         for part in view.shards.iter() {
+            let shard = ShardId {
+                collection: view.collection,
+                index: part.shard,
+            };
+            let is_due = self.standbys.begin_report(shard, is_search, now);
+            let Some(Ok(meta)) = is_due.then(|| self.meta(view.collection)) else {
+                continue;
+            };
             let channel = meta.shards.get(part.shard as usize);
             let Some(Ok(owner)) = channel.map(|id| self.owner_address(*id)) else {
                 continue;

@@ -10,7 +10,7 @@ use std::{
 };
 
 use holdfast_node_api::stream_node::ChannelPoint;
-use holdfast_types::{ChannelId, CollectionId, SegmentId, Timestamp};
+use holdfast_types::{ChannelId, CollectionId, SegmentId, ShardId, Timestamp};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -38,8 +38,8 @@ struct State {
     segments: HashMap<SegmentId, (Arc<str>, Instant)>,
     /// The last write to each collection that was acknowledged through this router.
     written: HashMap<CollectionId, Timestamp>,
-    /// The reads that were reported to owners since `reported_since`, as `(collection, is_search)`.
-    reported: HashSet<(CollectionId, bool)>,
+    /// The reads that were reported to owners since `reported_since`, as `(shard, is_search)`.
+    reported: HashSet<(ShardId, bool)>,
     reported_since: Option<Instant>,
 }
 
@@ -167,9 +167,9 @@ impl Standbys {
         })
     }
 
-    /// Whether a report of a collection's reads is due. If so, marks it as sent, so that only one
+    /// Whether a report of a shard's reads is due. If so, marks it as sent, so that only one
     /// caller reports.
-    pub(super) fn begin_report(&self, id: CollectionId, is_search: bool, now: Instant) -> bool {
+    pub(super) fn begin_report(&self, id: ShardId, is_search: bool, now: Instant) -> bool {
         let mut state = self.0.lock();
         if state
             .reported_since

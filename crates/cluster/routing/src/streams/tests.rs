@@ -374,6 +374,7 @@ impl World {
                 shards: (0..3).map(view).collect(),
                 partitions: None,
                 allows_standby: false,
+                namespace: None,
             },
             segment_filter: SegmentFilter::default(),
             spec: Arc::new(SearchSpec {

@@ -149,6 +149,7 @@ async fn rows_seen(
         shards: Arc::new([shard]),
         partitions: None,
         allows_standby: false,
+        namespace: None,
     };
     let spec = Arc::new(QuerySpec {
         filter: None,
@@ -158,6 +159,7 @@ async fn rows_seen(
         after: None,
         at: point.ts,
         ttl_before: None,
+        one_per_namespace: false,
     });
     let share = SegmentFilter::default();
     let query = NodeQuery {

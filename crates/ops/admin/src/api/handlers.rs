@@ -10,9 +10,10 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::json;
 
 use super::{Api, Context, Refusal, started};
-use crate::bundle::Bundle;
-use crate::verdict::Verdict;
-use crate::{AdminService, ClusterClient, api_keys, channels, nodes, status::Status, upgrade, wal};
+use crate::{
+    AdminService, ClusterClient, api_keys, bundle::Bundle, channels, nodes, status::Status,
+    upgrade, verdict::Verdict, wal,
+};
 
 type Answer = Result<Bytes, Refusal>;
 
@@ -44,6 +45,7 @@ pub(super) async fn run(api: &Api, cx: &mut Context<'_>, path: &str, request: By
         BACKUPS_GET(it) => admin.task_state(cx.caller.principal(), it.id, false).await?,
         BACKUPS_CANCEL(it) => admin.task_state(cx.caller.principal(), it.id, true).await?,
         BACKUPS_TRIM_HISTORY(it) => admin.trim_history(it).await?,
+        BACKUPS_ERASE_ROWS(it) => admin.erase_rows(it).await?,
         BACKUPS_LIST_LOCATIONS(_) => admin.backup_locations().await?,
         JOBS_LIST(_) => admin.jobs().await?,
         JOBS_GET(it) => admin.job(it.id).await?,

@@ -80,9 +80,10 @@ impl AdminService {
         let listed = timeout(METADATA_TIMEOUT, catalog.schedules()).await;
         let silent = |_| unknown("the metadata store does not answer".to_owned());
         let (stored, _) = listed.map_err(silent)??;
-        let (site, verdict) = tokio::join!(
+        let (site, verdict, erasure) = tokio::join!(
             self.region.status(false).boxed(),
-            Verdict::assess(&self.region, &self.config, true)
+            Verdict::assess(&self.region, &self.config, true),
+            self.erasure_costs().boxed()
         );
         let site = site?;
         let has_default_password = has_default_password(&self.gate).await?;
@@ -128,7 +129,7 @@ impl AdminService {
         }
         with_one_replica.sort();
         replicated.sort_by(|a, b| a.name.cmp(&b.name));
-        Ok(rules::judge(&Facts {
+        let mut check = rules::judge(&Facts {
             verdict,
             now_ms: self.gate.clock().unix_ms(),
             config: Arc::clone(&self.config),
@@ -139,7 +140,14 @@ impl AdminService {
             with_one_replica,
             replicated,
             site,
-        }))
+        });
+        match erasure {
+            Ok(erasure) => check.erasure = Some(erasure),
+            Err(failure) => check
+                .unchecked
+                .push(format!("what erasure costs: {failure}")),
+        }
+        Ok(check)
     }
 }
 

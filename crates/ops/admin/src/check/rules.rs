@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 
 use holdfast_meta::topology::DEFAULT_GROUP;
 use holdfast_region::{GroupStatus, Role, SiteStatus};
-use holdfast_settings::Config;
-use holdfast_settings::Kind;
+use holdfast_settings::{Config, Kind};
 
 use super::{
     Check, Finding, Tier,
@@ -57,6 +56,7 @@ pub(super) fn judge(facts: &Facts) -> Check {
         findings,
         unchecked: unchecked(facts),
         advice: advice(facts),
+        erasure: None,
     }
 }
 

@@ -49,6 +49,8 @@ pub(crate) struct ExportRequest {
     filter: String,
     /// Empty: all partitions.
     partitions: Vec<String>,
+    /// Absent: all namespaces, with the column `$namespace`.
+    namespace: Option<String>,
     /// `parquet`, which is the default, or `jsonl`.
     format: Option<String>,
 }
@@ -76,6 +78,7 @@ pub(crate) async fn answer(
         at: None,
         filter: request.filter,
         partitions: request.partitions,
+        namespace: request.namespace,
         to: PathBuf::new(),
         format: Some(format),
         overwrite: false,
@@ -138,18 +141,23 @@ impl Download {
         let Some(mut writer) = self.writer.take() else {
             return Ok(None);
         };
-        if let Some(page) = self.pages.next().await? {
-            let bytes: usize = page.columns.iter().map(Message::encoded_len).sum();
-            self.memory.resize(PAGE_COPIES * bytes as u64);
+        let mut gathered = 0;
+        loop {
+            let Some(page) = self.pages.next().await? else {
+                self.pages.check_complete(self.rows_done)?;
+                run_in_place(true, || writer.finish())?;
+                break;
+            };
+            gathered += page.columns.iter().map(Message::encoded_len).sum::<usize>() as u64;
+            self.memory.resize(PAGE_COPIES * gathered);
             self.rows_done += page.rows as u64;
-            run_in_place(true, || {
-                writer.write(page.columns, page.rows)?;
-                writer.flush()
-            })?;
-            self.writer = Some(writer);
-        } else {
-            self.pages.check_complete(self.rows_done)?;
-            writer.finish()?;
+            run_in_place(true, || writer.write(page.columns, page.rows))?;
+            // Small namespaces share a row group, because each one stays in memory for the footer.
+            if !self.pages.spans_namespaces() || gathered >= PAGE_BYTES / 8 {
+                run_in_place(true, || writer.flush())?;
+                self.writer = Some(writer);
+                break;
+            }
         }
         let mut bytes = Vec::new();
         for piece in self.written.try_iter() {

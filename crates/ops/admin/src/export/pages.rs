@@ -1,4 +1,6 @@
 //! Reads a collection at one timestamp in key order, like a client's query iterator.
+//!
+//! Queries name one namespace, so those of a whole collection are read one after the other.
 
 use std::{
     collections::HashMap,
@@ -8,24 +10,30 @@ use std::{
 };
 
 use anyhow::{Context, anyhow, bail, ensure};
-use holdfast_client::described::{EXPORTED_INDEXES, NO_INDEX};
+use holdfast_client::{
+    described::{EXPORTED_INDEXES, NO_INDEX},
+    namespaces::{self, Listing},
+};
 use holdfast_proto::{
     kv,
     milvus::{
         common::{ConsistencyLevel, Status},
         milvus::{
-            DescribeCollectionRequest, DescribeIndexRequest, QueryRequest, QueryResults,
-            ShowPartitionsRequest, milvus_service_client::MilvusServiceClient,
+            AllocTimestampRequest, DescribeCollectionRequest, DescribeIndexRequest, QueryRequest,
+            QueryResults, ShowPartitionsRequest, milvus_service_client::MilvusServiceClient,
         },
         schema::{
-            self as wire, FieldData, TemplateValue, field_data::Field, scalar_field::Data,
-            template_value::Val,
+            self as wire, FieldData, ScalarField, StringArray, TemplateValue, field_data::Field,
+            scalar_field::Data, template_value::Val,
         },
     },
     schema::{field_to_domain, struct_to_domain},
 };
 use holdfast_row_files::{Format, Writer};
-use holdfast_types::{CollectionSchema, FieldId, FieldSchema, Timestamp, limits::MAX_TOP_K};
+use holdfast_types::{
+    CollectionSchema, FieldId, FieldSchema, Timestamp, limits::MAX_TOP_K,
+    namespace::NAMESPACE_COLUMN,
+};
 use prost::Message;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{
@@ -61,7 +69,7 @@ pub(super) struct Pages<S, I> {
     /// Names of the fields that are not exported, because functions fill them.
     pub(super) left_out: Vec<String>,
     pub(super) at: Timestamp,
-    /// Number of rows at the export's timestamp.
+    /// Number of rows at the export's timestamp. Namespaces count from when they are reached.
     pub(super) rows: u64,
     /// Whether rows may expire before they are read. Never true for an export of a past moment.
     pub(super) may_expire: bool,
@@ -77,6 +85,16 @@ pub(super) struct Pages<S, I> {
     /// The latest timestamp that a page may have. A later one shows another state of the
     /// collection.
     read_until: u64,
+    /// Set if all namespaces of a collection are exported.
+    namespaces: Option<Namespaces>,
+}
+
+/// The namespaces that are still to be read.
+struct Namespaces {
+    listing: Listing,
+    listed: std::vec::IntoIter<String>,
+    /// Number of unread rows in the namespace that is being read.
+    rows_left: u64,
 }
 
 impl<S, I: Interceptor> Pages<S, I>
@@ -90,15 +108,33 @@ where
         export: &Export,
     ) -> anyhow::Result<Self> {
         let mut client = MilvusServiceClient::new(server).max_decoding_message_size(PAGE_BYTES_MAX);
-        let name = match export.at {
+        let mut name = match export.at {
             Some(at) => format!("{}@{}", export.collection, at.to_utc()),
             None => export.collection.clone(),
         };
+        // A moment describes no indexes, so they are looked up under the name that was asked for.
+        let asked_name = name.clone();
+        let describe = |name: &str| DescribeCollectionRequest {
+            db_name: export.database.clone(),
+            collection_name: name.to_owned(),
+            ..DescribeCollectionRequest::default()
+        };
+        // If the collection can't be described, the calls below say why.
+        let spans_namespaces = export.namespace.is_none()
+            && export.partitions.is_empty()
+            && answer(client.describe_collection(describe(&name)))
+                .await
+                .is_ok_and(|it| it.schema.is_some_and(|schema| schema.enable_namespace));
         let mut request = QueryRequest {
             db_name: export.database.clone(),
             collection_name: name.clone(),
             expr: export.filter.trim().to_owned(),
             partition_names: export.partitions.clone(),
+            // Any namespace will do to check the filter and to choose a timestamp.
+            namespace: export
+                .namespace
+                .clone()
+                .or_else(|| spans_namespaces.then(|| "export".to_owned())),
             query_params: vec![kv::pair("iterator", "true")],
             consistency_level: ConsistencyLevel::Strong.into(),
             ..QueryRequest::default()
@@ -110,21 +146,33 @@ where
         }
         // Count first, so that the fields and partitions read below include all that existed at the
         // timestamp.
-        let mut count = request.clone();
-        count.output_fields = vec!["count(*)".to_owned()];
-        let counted = answer(client.query(count)).await?;
+        let counted = answer(client.query(count_of(&request))).await?;
         check(counted.status.as_ref())?;
-        let Some((1, Some(Val::Int64Val(rows)))) = counted.fields_data.first().and_then(last_of)
-        else {
-            bail!("the server has not counted the rows");
-        };
-        request.guarantee_timestamp = counted.session_ts;
+        let mut rows = count_in(&counted)?;
+        let mut at = Timestamp(counted.session_ts);
+        if spans_namespaces {
+            if !name.contains('@') {
+                // A read has the timestamp of the last write, which may be older than the schema.
+                let now = answer(client.alloc_timestamp(AllocTimestampRequest::default())).await?;
+                check(now.status.as_ref())?;
+                at = at.max(Timestamp(now.timestamp));
+            }
+            // A list of namespaces takes no timestamp, so all calls name the same moment instead.
+            let collection = export.collection.split('@').next().unwrap_or_default();
+            name = format!("{collection}@{}", at.to_utc());
+            at = Timestamp::end_of_unix_ms(at.unix_ms());
+            request.collection_name.clone_from(&name);
+            rows = 0;
+        } else {
+            request.guarantee_timestamp = at.0;
+        }
+        let namespaces = spans_namespaces.then(|| Namespaces {
+            listing: Listing::new(&export.database, &name, ""),
+            listed: Vec::new().into_iter(),
+            rows_left: 0,
+        });
 
-        let described = answer(client.describe_collection(DescribeCollectionRequest {
-            db_name: export.database.clone(),
-            collection_name: name.clone(),
-            ..DescribeCollectionRequest::default()
-        }));
+        let described = answer(client.describe_collection(describe(&name)));
         let described = described.await?;
         check(described.status.as_ref())?;
         let id = kv::pair("collection_id", described.collection_id.to_string());
@@ -138,7 +186,7 @@ where
         // A user may read rows without the right to see indexes. The import of such a file says that it has none.
         let indexes = answer(client.describe_index(DescribeIndexRequest {
             db_name: export.database.clone(),
-            collection_name: name,
+            collection_name: asked_name,
             ..DescribeIndexRequest::default()
         }));
         if let Ok(indexes) = indexes.await
@@ -190,6 +238,7 @@ where
 
         // A query of the present that names no partitions leaves out those that are not loaded.
         if export.at.is_none()
+            && !schema.enable_namespace
             && export.partitions.is_empty()
             && !fields.iter().any(|field| field.is_partition_key)
         {
@@ -202,6 +251,11 @@ where
             check(shown.status.as_ref())?;
             request.partition_names = shown.partition_names;
         }
+        // The file of one namespace is that of an ordinary collection.
+        schema.enable_namespace = spans_namespaces;
+        if spans_namespaces {
+            fields.insert(0, namespaces::column());
+        }
         let key = fields.iter().find(|field| field.is_primary);
         let key = key.context("the collection has no primary key")?;
         let row_bytes_max: u64 = fields.iter().map(FieldSchema::value_bytes_max).sum();
@@ -213,15 +267,21 @@ where
             fields,
             left_out,
             schema,
-            at: Timestamp(counted.session_ts),
-            read_until: counted.session_ts.max(described.update_timestamp),
-            rows: rows.unsigned_abs(),
-            may_expire: has_ttl && export.at.is_none(),
+            at,
+            read_until: at.0.max(described.update_timestamp),
+            rows,
+            may_expire: has_ttl && export.at.is_none() && !spans_namespaces,
+            namespaces,
             client,
             request,
             after: None,
             limit: (PAGE_BYTES / row_bytes_max.max(1)).clamp(1, MAX_TOP_K),
         })
+    }
+
+    /// Whether all namespaces of a collection are read.
+    pub(super) fn spans_namespaces(&self) -> bool {
+        self.namespaces.is_some()
     }
 
     /// Creates a writer that encodes the pages into `file`.
@@ -247,6 +307,38 @@ where
 
     /// The next rows, or `None` after the last.
     pub(super) async fn next(&mut self) -> anyhow::Result<Option<Page>> {
+        while let Some(namespaces) = self.namespaces.as_mut().filter(|it| it.rows_left == 0) {
+            if let Some(name) = namespaces.listed.next() {
+                self.request.namespace = Some(name);
+                self.after = None;
+                let counted = Self::query(&mut self.client, &count_of(&self.request)).await??;
+                namespaces.rows_left = count_in(&counted)?;
+                self.rows += namespaces.rows_left;
+            } else if let Some(request) = namespaces.listing.request() {
+                let patience = Patience::new();
+                let listed = loop {
+                    let call = self.client.list_namespaces(request.clone());
+                    if let Some(listed) = patience.attempt(call, |it| it.status.as_ref()).await? {
+                        break listed?;
+                    }
+                };
+                namespaces.listed = namespaces.listing.advance(listed).into_iter();
+            } else {
+                return Ok(None);
+            }
+        }
+        let Some(mut page) = self.next_of_query().await? else {
+            return Ok(None);
+        };
+        if let (Some(namespaces), Some(name)) = (&mut self.namespaces, &self.request.namespace) {
+            namespaces.rows_left = namespaces.rows_left.saturating_sub(page.rows as u64);
+            page.columns.push(namespace_column(name, page.rows));
+        }
+        Ok(Some(page))
+    }
+
+    /// The next rows that the query finds, or `None` after the last.
+    async fn next_of_query(&mut self) -> anyhow::Result<Option<Page>> {
         let page = loop {
             match self.ask().await? {
                 Ok(page) => break page,
@@ -288,26 +380,88 @@ where
             let values = &mut request.expr_template_values;
             values.insert("after".to_owned(), TemplateValue { val });
         }
-        let deadline = Instant::now() + PATIENCE;
+        Self::query(&mut self.client, &request).await
+    }
+
+    async fn query(
+        client: &mut MilvusServiceClient<InterceptedService<S, I>>,
+        request: &QueryRequest,
+    ) -> anyhow::Result<anyhow::Result<QueryResults>> {
+        let patience = Patience::new();
         loop {
-            let answer = timeout(PATIENCE, self.client.query(request.clone())).await;
-            let why = match answer.map_err(|_| silent())?.map(|page| page.into_inner()) {
-                Ok(page) => match &page.status {
-                    Some(status) if status.retriable => status.reason.clone(),
-                    status => return Ok(check(status.as_ref()).map(|()| page)),
-                },
-                // A status with a source error means a broken connection. The next request
-                // reconnects.
-                Err(lost) if lost.code() == tonic::Code::Unavailable || lost.source().is_some() => {
-                    lost.message().to_owned()
-                }
-                Err(refused) => return Ok(Err(refused.into())),
-            };
-            if Instant::now() >= deadline {
-                bail!("the server has given no rows for {PATIENCE:?}: {why}");
+            let call = client.query(request.clone());
+            if let Some(answer) = patience.attempt(call, |it| it.status.as_ref()).await? {
+                return Ok(answer);
             }
-            sleep(PAUSE).await;
         }
+    }
+}
+
+/// How long a call is repeated while the server is busy or being replaced.
+struct Patience {
+    deadline: Instant,
+}
+
+impl Patience {
+    fn new() -> Self {
+        Self {
+            deadline: Instant::now() + PATIENCE,
+        }
+    }
+
+    /// Returns the answer of a call or the server's refusal, or `None` when it is time to repeat it.
+    async fn attempt<T>(
+        &self,
+        call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
+        status_of: fn(&T) -> Option<&Status>,
+    ) -> anyhow::Result<Option<anyhow::Result<T>>> {
+        let answer = timeout(PATIENCE, call).await.map_err(|_| silent())?;
+        let why = match answer.map(tonic::Response::into_inner) {
+            Ok(answer) => match status_of(&answer) {
+                Some(status) if status.retriable => status.reason.clone(),
+                status => return Ok(Some(check(status).map(|()| answer))),
+            },
+            // A status with a source error means a broken connection. The next request reconnects.
+            Err(lost) if lost.code() == tonic::Code::Unavailable || lost.source().is_some() => {
+                lost.message().to_owned()
+            }
+            Err(refused) => return Ok(Some(Err(refused.into()))),
+        };
+        ensure!(
+            Instant::now() < self.deadline,
+            "the server has given no rows for {PATIENCE:?}: {why}"
+        );
+        sleep(PAUSE).await;
+        Ok(None)
+    }
+}
+
+/// The request that counts the rows of a query.
+fn count_of(query: &QueryRequest) -> QueryRequest {
+    QueryRequest {
+        output_fields: vec!["count(*)".to_owned()],
+        ..query.clone()
+    }
+}
+
+fn count_in(answer: &QueryResults) -> anyhow::Result<u64> {
+    match answer.fields_data.first().and_then(last_of) {
+        Some((1, Some(Val::Int64Val(rows)))) => Ok(rows.unsigned_abs()),
+        _ => bail!("the server has not counted the rows"),
+    }
+}
+
+/// The column that names the same namespace for all rows.
+fn namespace_column(name: &str, rows: usize) -> FieldData {
+    let data = vec![name.to_owned(); rows];
+    FieldData {
+        r#type: wire::DataType::VarChar.into(),
+        field_name: NAMESPACE_COLUMN.to_owned(),
+        field: Some(Field::Scalars(ScalarField {
+            data: Some(Data::StringData(StringArray { data })),
+            valid_data: Vec::new(),
+        })),
+        ..FieldData::default()
     }
 }
 

@@ -7,8 +7,9 @@ use holdfast_meta::DEFAULT_DATABASE;
 use holdfast_types::{
     Timestamp,
     backup::{
-        BackupProgress, BackupReport, BackupSummary, BackupTask, DroppedCollection, History,
-        HistoryEvent, Logins, RestoreRows, RestoredCollection, RestoredRows, UndoDelete,
+        BackupProgress, BackupReport, BackupSummary, BackupTask, DroppedCollection, EarlierState,
+        History, HistoryEvent, Logins, RestoreNamespace, RestoreRows, RestoredCollection,
+        RestoredRows, UndoDelete,
     },
 };
 use serde_json::json;
@@ -44,7 +45,10 @@ pub fn progress(progress: &BackupProgress) -> String {
 }
 
 /// How far an export is.
-pub fn rows_progress(rows: u64, rows_done: u64, elapsed: Duration) -> String {
+pub fn rows_progress(rows: Option<u64>, rows_done: u64, elapsed: Duration) -> String {
+    let Some(rows) = rows else {
+        return format!("exporting: {rows_done} rows");
+    };
     let mut text = format!("exporting: {rows_done} of {rows} rows");
     if rows_done > 0 && elapsed.as_secs() > 0 {
         let left = rows.saturating_sub(rows_done) as f64 / rows_done as f64;
@@ -129,6 +133,9 @@ pub fn text(task: &BackupTask, report: &BackupReport, progress: &BackupProgress)
             report.restored.iter().map(line).collect()
         }
         BackupTask::RestoreRows(restore) => restored_rows(restore, report.rows.unwrap_or_default()),
+        BackupTask::RestoreNamespace(restore) => {
+            restored_namespace(restore, report.rows.unwrap_or_default())
+        }
         BackupTask::UndoDelete(undo) => undone(undo, report.rows.unwrap_or_default()),
         BackupTask::ListDropped { .. } => dropped(&report.dropped),
         BackupTask::CreateSnapshot(_) => String::new(),
@@ -192,23 +199,62 @@ fn restored(collection: &RestoredCollection) -> String {
 }
 
 fn restored_rows(restore: &RestoreRows, rows: RestoredRows) -> String {
+    format!(
+        "{} rows of {}.{} matched at {}\n{}",
+        rows.deleted + rows.changed + rows.unchanged,
+        restore.database,
+        restore.collection,
+        restore.at.to_utc(),
+        row_counts(rows, restore.is_dry_run)
+    )
+}
+
+fn restored_namespace(restore: &RestoreNamespace, rows: RestoredRows) -> String {
+    let collection = format!("{}.{}", restore.database, restore.collection);
+    // The name is quoted for a shell.
+    let namespace = format!("'{}'", restore.namespace.replace('\'', r"'\''"));
+    let from = match &restore.from {
+        EarlierState::Moment(at) => format!("at {}", at.to_utc()),
+        EarlierState::Backup(backup) => format!("in backup {}", backup.name),
+    };
+    let mut text = format!(
+        "namespace {namespace} of {collection} had {} rows {from}\n{}",
+        rows.deleted + rows.changed + rows.unchanged,
+        row_counts(rows, restore.is_dry_run)
+    );
+    if let Some(at) = rows.undo_at {
+        text += &format!(
+            "within the recovery window, this undoes it: holdfast restore namespace {collection} {namespace} --at {}\n",
+            at.to_utc()
+        );
+    }
+    text
+}
+
+fn row_counts(rows: RestoredRows, is_dry_run: bool) -> String {
     let RestoredRows {
         deleted,
         changed,
         unchanged,
+        added,
+        ..
     } = rows;
-    let (back, old) = if restore.is_dry_run {
-        ("would come back", "would get their old values")
+    let (back, old, gone) = if is_dry_run {
+        (
+            "would come back",
+            "would get their old values",
+            "would be deleted",
+        )
     } else {
-        ("are back", "have their old values again")
+        ("are back", "have their old values again", "are deleted")
     };
-    format!(
-        "{} rows of {}.{} matched at {}\n  {deleted} were deleted since, and {back}\n  {changed} were changed since, and {old}\n  {unchanged} are as they were\n",
-        deleted + changed + unchanged,
-        restore.database,
-        restore.collection,
-        restore.at.to_utc()
-    )
+    let mut text = format!(
+        "  {deleted} were deleted since, and {back}\n  {changed} were changed since, and {old}\n  {unchanged} are as they were\n"
+    );
+    if let Some(added) = added {
+        text += &format!("  {added} more were added since, and {gone}\n");
+    }
+    text
 }
 
 fn undone(
@@ -374,7 +420,21 @@ pub fn json(report: &BackupReport, progress: &BackupProgress) -> String {
     let restored = report.restored.iter().map(|c| {
         json!({ "database": c.database, "name": c.name, "rows": c.rows, "previous": c.previous })
     });
-    let rows = report.rows.map(|rows| json!({ "deleted": rows.deleted, "changed": rows.changed, "unchanged": rows.unchanged }));
+    let rows = report.rows.map(|rows| {
+        let RestoredRows {
+            deleted,
+            changed,
+            unchanged,
+            added,
+            undo_at,
+        } = rows;
+        let mut shown = json!({ "deleted": deleted, "changed": changed, "unchanged": unchanged });
+        if let Some(added) = added {
+            shown["added"] = json!(added);
+            shown["undo_at"] = json!(undo_at.map(Timestamp::to_utc));
+        }
+        shown
+    });
     let dropped = report.dropped.iter().map(|c| {
         json!({ "database": c.database, "name": c.name, "dropped": c.dropped.to_utc(), "kept_until": c.kept_until.to_utc() })
     });

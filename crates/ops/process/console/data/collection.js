@@ -5,12 +5,13 @@ import { ask, toast } from "../lib/dialogs.js";
 import { fill, h } from "../lib/dom.js";
 import { number } from "../lib/format.js";
 import { later, load } from "../lib/loading.js";
-import { go, href, hrefOf, refresh, targetOf } from "../lib/route.js";
+import { go, href, hrefOf, refresh, targetOf, wholeCollection } from "../lib/route.js";
 import { button, card, empty, heading, stats } from "../lib/widgets.js";
 import { describe, flushedSize, liveRows, loadBadge } from "./fields.js";
 import { importTab } from "./import.js";
 import { indexesTab, loadCollection } from "./indexes.js";
 import { mapTab } from "./map.js";
+import { namespacesTab } from "./namespaces.js";
 import { partitionsTab } from "./partitions.js";
 import { recallTab } from "./recall.js";
 import { rowsTab } from "./rows.js";
@@ -28,6 +29,7 @@ const TABS = [
   ["schema", "Schema", schemaTab, false],
   ["indexes", "Indexes", indexesTab, false],
   ["partitions", "Partitions", partitionsTab, false],
+  ["namespaces", "Namespaces", namespacesTab, true],
   ["import", "Import", importTab, false],
 ];
 
@@ -72,13 +74,27 @@ function notLoaded(target, about, reload) {
   return waiting;
 }
 
+/**
+ * The links to the tabs, and the chosen one. Those that read rows ask for a namespace first.
+ * @type {(target: Target, about: Description, query: URLSearchParams, reload: () => void) => Child}
+ */
+function tabbed(target, about, query, reload) {
+  const tabs = TABS.filter(([name]) => name !== (about.enableNamespace ? "partitions" : "namespaces"));
+  const [chosen, , showTab, needsLoad] = tabs.find(([name]) => name === query.get("tab")) ?? tabs[0];
+  const links = tabs.map(([tab, title]) =>
+    h("a", { href: hrefOf("collection", target, { tab }), "aria-current": tab === chosen && "page" }, title),
+  );
+  const content = () => {
+    if (!needsLoad) return showTab(chosen === "import" ? target : wholeCollection(target), about, query);
+    if (about.load !== "LoadStateLoaded") return notLoaded(wholeCollection(target), about, reload);
+    return about.enableNamespace && !target.namespace ? namespacesTab(target) : showTab(target, about, query);
+  };
+  return [h("nav", { class: "tabs", "aria-label": "Views of the collection" }, links), content()];
+}
+
 /** @type {Page} */
 export function collectionPage(query) {
   const target = targetOf(query);
-  const [chosen, , showTab, needsLoad] = TABS.find(([name]) => name === query.get("tab")) ?? TABS[0];
-  const tabs = TABS.map(([tab, title]) =>
-    h("a", { href: hrefOf("collection", target, { tab }), "aria-current": tab === chosen && "page" }, title),
-  );
   const title = [
     h("a", { href: href("collections", { db: target.dbName }), class: "crumb" }, target.dbName),
     h("span", { class: "crumb" }, " / "),
@@ -92,12 +108,11 @@ export function collectionPage(query) {
         about.description,
         (session.is_admin || session.recovers.includes(target.dbName)) &&
           h("a", { class: "button", href: hrefOf("timeline", target) }, "Timeline"),
-        about.load === "LoadStateLoaded" && button("Release", () => release(target)),
-        button("Drop", () => drop(target), "danger"),
+        about.load === "LoadStateLoaded" && button("Release", () => release(wholeCollection(target))),
+        button(target.namespace ? "Drop the collection" : "Drop", () => drop(wholeCollection(target)), "danger"),
       ),
       summary(target, about),
-      h("nav", { class: "tabs", "aria-label": "Views of the collection" }, tabs),
-      needsLoad && about.load !== "LoadStateLoaded" ? notLoaded(target, about, reload) : showTab(target, about, query),
+      tabbed(target, about, query, reload),
     ],
   );
 }
@@ -109,12 +124,15 @@ export function collectionPage(query) {
 function summary(target, about) {
   /** @type {[string, Child][]} */
   const size = session.is_admin ? [["Flushed", later(flushedSize(target))]] : [];
+  /** @type {[string, Child][]} */
+  const namespace = target.namespace ? [["Namespace", target.namespace]] : [];
   return stats([
     ["Rows", rowsStat(target)],
     ...size,
     ["State", loadBadge(about)],
     ["Shards", number(about.shardsNum)],
     ["Consistency", about.consistencyLevel],
+    ...namespace,
   ]);
 }
 

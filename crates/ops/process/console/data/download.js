@@ -49,8 +49,8 @@ export async function download(target, about, filter) {
     action: "Download",
     run: async (onProgress) => {
       const [, ending] = FORMATS[format.selectedIndex];
-      const { dbName: database, collectionName: collection } = target;
-      const wanted = { database, collection, filter, format: ending === "csv" ? "jsonl" : ending };
+      const { dbName: database, collectionName: collection, namespace } = target;
+      const wanted = { database, collection, namespace, filter, format: ending === "csv" ? "jsonl" : ending };
       let file = await transfer("export", JSON.stringify(wanted), (request) => {
         request.responseType = "blob";
         request.addEventListener("progress", ({ loaded }) => onProgress(`Received ${bytes(loaded)}`));

@@ -3,10 +3,11 @@
 import { admin, clusterStatus, http, rest } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { bytes, number } from "../lib/format.js";
+import { wholeCollection } from "../lib/route.js";
 import { badge, muted } from "../lib/widgets.js";
 
 /** @type {(target: Target) => Promise<Description>} */
-export const describe = (target) => rest("collections/describe", target);
+export const describe = (target) => rest("collections/describe", wholeCollection(target));
 
 /** @type {(field: {type: string}) => boolean} */
 export const isVector = (field) => field.type.endsWith("Vector");

@@ -4,7 +4,7 @@ import { rest } from "../lib/api.js";
 import { fill, h } from "../lib/dom.js";
 import { bytes, number } from "../lib/format.js";
 import { load, messageOf } from "../lib/loading.js";
-import { refresh } from "../lib/route.js";
+import { refresh, wholeCollection } from "../lib/route.js";
 import { badge, card, input, labelled, notice, pagedTable, progress, submit, toolbar } from "../lib/widgets.js";
 import { upload } from "./upload.js";
 
@@ -16,8 +16,9 @@ function bulkImport(target) {
     const all = paths.value.split(",").map((path) => path.trim());
     // NumPy files are columns of the same rows.
     const files = all.every((path) => path.endsWith(".npy")) ? [all] : all.map((path) => [path]);
-    await rest("jobs/import/create", { ...target, files }).then(refresh, (error) =>
-      fill(outcome, notice(messageOf(error), "bad")),
+    await rest("jobs/import/create", { ...wholeCollection(target), partitionName: target.namespace, files }).then(
+      refresh,
+      (error) => fill(outcome, notice(messageOf(error), "bad")),
     );
   };
   const hint = h("small", { class: "break" }, "Parquet, JSON, CSV or NumPy files in the server's import.location.");
@@ -56,6 +57,6 @@ export function importTab(target) {
       place,
     );
   };
-  const jobs = load(() => rest("jobs/import/list", target), show, 2000);
+  const jobs = load(() => rest("jobs/import/list", wholeCollection(target)), show, 2000);
   return [upload(target), card("From the server's files", [bulkImport(target), jobs])];
 }

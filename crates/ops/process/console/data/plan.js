@@ -47,6 +47,7 @@ const OPTIONS = [
   ["type", "Types", "zip=varchar, year=int64"],
   ["exclude", "Columns to leave out", "notes, source"],
   ["partition", "Partition", "_default"],
+  ["namespace", "Namespace", "That in the column $namespace"],
   ["metric", "Metric of vectors", "COSINE"],
   ["separator", "Separator in CSV", "A character, or tab"],
   ["null", "Text for null in CSV", "An empty cell"],
@@ -59,9 +60,12 @@ const OPTIONS = [
 /**
  * The options that are typed. They also help with a file from which no schema can be inferred.
  * @param {() => void} onchange
+ * @param {Record<string, string | undefined>} initial
  */
-export function moreOptions(onchange) {
-  const controls = OPTIONS.map(([name, , placeholder]) => input({ name, placeholder, onchange }));
+export function moreOptions(onchange, initial) {
+  const controls = OPTIONS.map(([name, , placeholder]) =>
+    input({ name, placeholder, onchange, value: initial[name] ?? "" }),
+  );
   const generates = input({ type: "checkbox", onchange });
   const fields = OPTIONS.map(([name, label], at) => labelled(`${label} (--${name.replace("_", "-")})`, controls[at]));
   const list = (text = "") =>

@@ -46,7 +46,7 @@ async function send(files, options, signal, onProgress) {
  * @param {Target} target without a collection, the user names it
  * @param {Child} [picker] chooses the database
  */
-export function upload({ dbName, collectionName }, picker) {
+export function upload({ dbName, collectionName, namespace }, picker) {
   let [choices, running] = [noChoices(), new AbortController()];
   const [outcome, shown, chosen] = [
     h("div", { "aria-live": "polite" }),
@@ -71,7 +71,7 @@ export function upload({ dbName, collectionName }, picker) {
   /** @type {HTMLInputElement} */
   const file = input({ type: "file", multiple: true, "aria-label": "Files", onchange: onFiles });
   const name = input({ value: collectionName, placeholder: "The name of the file", onchange: changed });
-  const more = moreOptions(changed);
+  const more = moreOptions(changed, { namespace });
   const actions = [button("Preview", () => run(true)), button("Import", () => run(false), "primary")];
   for (const action of actions) action.disabled = true;
 
@@ -80,7 +80,7 @@ export function upload({ dbName, collectionName }, picker) {
     toast(
       `Imported ${count(written, "row")} into ${collection}.${skipped ? ` ${number(skipped)} were there already.` : ""}`,
     );
-    if (form.isConnected) go(hrefOf("collection", { dbName, collectionName: collection }));
+    if (form.isConnected) go(hrefOf("collection", { dbName, collectionName: collection, namespace }));
   }
 
   /** @param {boolean} isPreview */

@@ -13,7 +13,8 @@ export const href = (page, query) => `#/${page}${query ? `?${new URLSearchParams
  * @param {Target} target
  * @param {Record<string, string>} [more]
  */
-export const hrefOf = (page, target, more) => href(page, { db: target.dbName, name: target.collectionName, ...more });
+export const hrefOf = (page, { dbName, collectionName, namespace }, more) =>
+  href(page, { db: dbName, name: collectionName, ...(namespace && { namespace }), ...more });
 
 /**
  * @param {URLSearchParams} query
@@ -22,7 +23,11 @@ export const hrefOf = (page, target, more) => href(page, { db: target.dbName, na
 export const targetOf = (query) => ({
   dbName: query.get("db") || session.database,
   collectionName: query.get("name") ?? "",
+  namespace: query.get("namespace") || undefined,
 });
+
+/** @type {(target: Target) => Target} */
+export const wholeCollection = ({ dbName, collectionName }) => ({ dbName, collectionName });
 
 export function current() {
   const [page, ...query] = location.hash.slice(2).split("?");

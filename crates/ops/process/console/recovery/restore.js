@@ -34,7 +34,12 @@ export async function restore(task, onProgress) {
  * @param {string} filter empty for all rows
  */
 export async function restoreRows(target, about, ms, filter) {
-  const request = { ...scopeOf(target), filter: filter || `${keyOf(about).name} is not null`, at: timestampOf(ms) };
+  const request = {
+    ...scopeOf(target),
+    namespace: target.namespace,
+    filter: filter || `${keyOf(about).name} is not null`,
+    at: timestampOf(ms),
+  };
   const { rows, damage } = await runTask({ restore_rows: { ...request, is_dry_run: true } });
   const which = filter ? ["the rows that matched ", code(filter)] : "all rows";
   const content = [
@@ -67,12 +72,48 @@ export async function restoreRows(target, about, ms, filter) {
 }
 
 /**
+ * Counts first, and asks for the name of the namespace.
+ * @param {Target} target
+ * @param {number} ms
+ */
+export async function restoreNamespace(target, ms) {
+  const request = { ...scopeOf(target), namespace: target.namespace, at: timestampOf(ms) };
+  const { rows } = await runTask({ restore_namespace: { ...request, is_dry_run: true } });
+  ask({
+    title: `Restore the namespace ${target.namespace}`,
+    content: [
+      h(
+        "p",
+        {},
+        `It gets exactly its rows of ${exactTime(ms)}, so newer ones are deleted. Other namespaces stay as they are.`,
+      ),
+      stats([
+        ["Deleted since", number(rows.deleted)],
+        ["Changed since", number(rows.changed)],
+        ["Added since", number(rows.added ?? 0)],
+      ]),
+    ],
+    action: "Restore",
+    destroys: target.namespace,
+    run: async (onProgress) => {
+      const done = await runTask({ restore_namespace: request }, onProgress);
+      toast(
+        [`Restored ${target.namespace}. Restoring it to ${done.rows.undo_at_utc} undoes this.`, ...done.notes].join(
+          " ",
+        ),
+      );
+      go(hrefOf("collection", target));
+    },
+  });
+}
+
+/**
  * Counts first. Nothing is overwritten, so it does not ask for the name.
  * @param {Target} target
  * @param {string} id
  */
 export async function undoDelete(target, id) {
-  const request = { ...scopeOf(target), id };
+  const request = { ...scopeOf(target), namespace: target.namespace, id };
   const { rows, damage } = await runTask({ undo_delete: { ...request, is_dry_run: true } });
   const content = [
     h("p", {}, "Its rows come back as they were. Keys that were written or deleted again since stay as they are."),

@@ -2,6 +2,7 @@
 
 import { databasePicker } from "../data/collections.js";
 import { countRows, describe } from "../data/fields.js";
+import { namespaceList } from "../data/namespaces.js";
 import { filterInput, rowPages } from "../data/rows.js";
 import { now, rest, runTask, session } from "../lib/api.js";
 import { attempt } from "../lib/dialogs.js";
@@ -25,7 +26,15 @@ import {
 import { axis } from "./axis.js";
 import { knownLocations, listBackups } from "./backups.js";
 import { droppedCard } from "./dropped.js";
-import { restoreCopy, restoreDropped, restoreInPlace, restoreRows, undoDelete, undoRestore } from "./restore.js";
+import {
+  restoreCopy,
+  restoreDropped,
+  restoreInPlace,
+  restoreNamespace,
+  restoreRows,
+  undoDelete,
+  undoRestore,
+} from "./restore.js";
 
 /** @typedef {import("./axis.js").Mark & {deleteId?: string}} Mark */
 
@@ -83,6 +92,13 @@ async function readWindow({ dbName: database, collectionName: collection }, dele
 function rowsAt(target, ms, isDropped) {
   const then = { ...target, collectionName: `${target.collectionName}@${new Date(ms).toISOString()}` };
   const show = (/** @type {Schema} */ about) => {
+    const ofCollection = [
+      button("Restore as a copy", () => restoreCopy(target, ms)),
+      !isDropped && button("Restore in place", () => restoreInPlace(target, ms), "danger"),
+    ];
+    if (about.enableNamespace && !target.namespace)
+      return [h("div", { class: "toolbar" }, ofCollection), namespaceList(then)];
+    fill(comparison, counted(then), " then", !isDropped && [", ", counted(target), " now"]);
     const filter = filterInput(about, "");
     const pages = h("div");
     const whenEmpty = empty("history", "No rows at this moment", "Choose a later one.");
@@ -91,8 +107,9 @@ function rowsAt(target, ms, isDropped) {
     const actions = [
       !isDropped &&
         button("Restore rows", () => attempt(() => restoreRows(target, about, ms, filter.value.trim())), "primary"),
-      button("Restore as a copy", () => restoreCopy(target, ms)),
-      !isDropped && button("Restore in place", () => restoreInPlace(target, ms), "danger"),
+      target.namespace
+        ? !isDropped && button("Restore the namespace", () => attempt(() => restoreNamespace(target, ms)), "danger")
+        : ofCollection,
     ];
     const form = toolbar(
       apply,
@@ -103,9 +120,9 @@ function rowsAt(target, ms, isDropped) {
     return [form, pages];
   };
   const counted = (/** @type {Target} */ it) => later(countRows(it, "").then((rows) => count(rows, "row")));
-  const comparison = muted(counted(then), " then", !isDropped && [", ", counted(target), " now"]);
+  const comparison = muted();
   return card(
-    `Rows at ${exactTime(ms)}`,
+    `Rows ${target.namespace ? `of ${target.namespace} ` : ""}at ${exactTime(ms)}`,
     load(() => describe(then), show),
     comparison,
   );
@@ -214,7 +231,10 @@ export function timelinePage(query) {
   name.addEventListener("input", suggest);
   suggest();
   const deletes = select(Object.keys(DELETES_OF), query.get("deletes"));
-  const open = () => go(href("timeline", { db: target.dbName, name: name.value, deletes: deletes.value }));
+  const open = () => {
+    const namespace = name.value === target.collectionName ? target.namespace : undefined;
+    go(hrefOf("timeline", { ...target, collectionName: name.value, namespace }, { deletes: deletes.value }));
+  };
   const picker = toolbar(
     open,
     databasePicker(target.dbName, (db) => go(href("timeline", { db }))),

@@ -225,6 +225,15 @@ async fn fill(
     // The clock that made the backup may be ahead of this one.
     let now = now.max(backup.ts.next());
     let catalog = Catalog::open(Arc::clone(&meta), now).await?;
+    // Only its collections tell that a backup is of a store that defers erasure.
+    if backup.collections.is_empty()
+        || backup
+            .collections
+            .iter()
+            .any(|it| !it.meta.defaults.defers_erasure)
+    {
+        catalog.stop_deferring_erasure().await?;
+    }
     let clock = Arc::new(SystemClock::new());
     let shutdown = Shutdown::new();
     let _stop_checking_keys = shutdown.token().drop_guard();

@@ -42,6 +42,7 @@ fn sample() -> Backup {
         updated: Timestamp(6),
         redefined: Timestamp(6),
         moment: None,
+        defaults: holdfast_meta::property::Defaults::default(),
         next_field_id: FieldId(101),
         state: CollectionState::Active,
         truncated: Timestamp::ZERO,

@@ -19,8 +19,8 @@ use holdfast_meta::{
 };
 use holdfast_storage::{FileEntry, Manifest, Manifests, NextManifest, SegmentEntry, Store, paths};
 use holdfast_types::{
-    ChannelId, Code, Epoch, Failure, FileRole, Lsn, ManifestVersion, Pk, SegmentId, ShardId,
-    Timestamp,
+    ChannelId, Code, Epoch, Failure, FileRole, Lsn, ManifestVersion, Pk, Sector, SegmentId,
+    ShardId, Timestamp,
 };
 
 const TS: Timestamp = Timestamp(1_000);
@@ -99,6 +99,8 @@ impl World {
             mixed: Vec::new(),
             created: Timestamp(5),
             retired_at: None,
+            sector: Sector::ROOT,
+            first_delete: None,
         }
     }
 

@@ -20,7 +20,8 @@ use holdfast_storage::{
     paths,
 };
 use holdfast_types::{
-    ChannelId, Epoch, Failure, FileRole, Lsn, ManifestVersion, Pk, SegmentId, ShardId, Timestamp,
+    ChannelId, Epoch, Failure, FileRole, Lsn, ManifestVersion, Pk, Sector, SegmentId, ShardId,
+    Timestamp,
 };
 
 use crate::bucket::{Bucket, Client};
@@ -186,6 +187,8 @@ impl Process {
             mixed: Vec::new(),
             created: now,
             retired_at: None,
+            sector: Sector::ROOT,
+            first_delete: None,
         };
         let manifests = &self.target.manifests;
         let committed = manifests.update(shard(meta), |before| {

@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 
 use holdfast_meta::{Job, JobState, KEY_BLOCK_ROWS, Work};
 use holdfast_proto::persisted::salvage as pb;
-use holdfast_types::{CollectionId, Failure, Pk};
+use holdfast_types::{CollectionId, CollectionSchema, Failure, Namespace, Pk};
 
 /// The imports into one collection. A job is known by the client id of its writes.
 #[derive(Debug, Default)]
@@ -67,8 +67,22 @@ impl Imports {
         Ok(imports)
     }
 
-    /// The key that a row of the former primary has here.
-    pub(super) fn key_here(&self, key: Pk) -> Pk {
+    /// The key that a row of the former primary has here. The row stays in its namespace.
+    pub(super) fn key_here(&self, schema: &CollectionSchema, key: Pk) -> Pk {
+        if self.moved.is_empty() {
+            return key;
+        }
+        if schema.has_namespaces()
+            && let Some(namespace) = Namespace::of_key(&key)
+            && let Ok(generated) = schema.client_key(&key)
+        {
+            return namespace.stored_key(&self.generated_here(generated));
+        }
+        self.generated_here(key)
+    }
+
+    /// The key that this site has generated in place of one of the former primary.
+    fn generated_here(&self, key: Pk) -> Pk {
         let moved = |number: i64| {
             self.moved.iter().find_map(|(from, count, to)| {
                 let offset = number.checked_sub(*from)?;

@@ -11,14 +11,12 @@ use holdfast_proto::admin::AppliedCollection;
 use holdfast_types::{
     ChannelId, Failure, FieldSchema, PartitionId, Pk, PkList, Timestamp, columns,
 };
-use holdfast_wal::record::Record;
-use holdfast_wal::record::{WritePart, WriteRecord};
+use holdfast_wal::record::{Record, WritePart, WriteRecord};
 
-use super::{Conflicts, requests::receipt_of};
 use super::{
-    add_problem,
+    Conflicts, add_problem,
     imports::Imports,
-    requests::{first_made, salvage_request},
+    requests::{first_made, receipt_of, salvage_request},
     rows::{Pages, keys_of},
     target::{Target, fields_only_here},
 };
@@ -123,7 +121,8 @@ impl Pending {
         };
         for part in &change.parts {
             for key in part.deletes.iter().flat_map(|keys| keys.iter()) {
-                self.keys.insert(self.imports.key_here(key), last(None));
+                self.keys
+                    .insert(self.imports.key_here(&old.schema, key), last(None));
             }
         }
         for part in &change.parts {
@@ -148,7 +147,7 @@ impl Pending {
                 }
                 for key in keys {
                     self.keys
-                        .insert(self.imports.key_here(key), last(partition));
+                        .insert(self.imports.key_here(&old.schema, key), last(partition));
                 }
             }
         }
@@ -455,7 +454,9 @@ impl Pending {
                     .is_some_and(|it| (it.record, it.partition) == (number, Some(part.partition)))
             };
             let keys = keys_of(old, rows)?.into_iter();
-            let keys: Vec<Pk> = keys.map(|key| self.imports.key_here(key)).collect();
+            let keys: Vec<Pk> = keys
+                .map(|key| self.imports.key_here(&old.schema, key))
+                .collect();
             let mask = BooleanArray::from(keys.iter().map(is_left).collect::<Vec<bool>>());
             let keys: PkList = keys.into_iter().filter(is_left).collect();
             if keys.is_empty() {
@@ -470,6 +471,10 @@ impl Pending {
                 }
             }
             values.insert(meta.schema.primary().id, keys.to_array());
+            if meta.schema.has_namespaces() {
+                let client_keys = meta.schema.client_keys(keys.clone())?;
+                values.insert(meta.schema.client_primary().id, client_keys.to_array());
+            }
             parts.extend(
                 region
                     .proxy

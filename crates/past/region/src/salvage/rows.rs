@@ -63,6 +63,7 @@ impl<'r> Pages<'r> {
                 after: None,
                 at,
                 ttl_before: None,
+                one_per_namespace: false,
             },
             entries,
             open: None,

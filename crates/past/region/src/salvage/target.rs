@@ -185,10 +185,11 @@ impl<'r> Fitting<'r> {
         Ok(())
     }
 
-    /// The fields whose values the rows bring. Terms and signatures are computed again.
+    /// The fields whose values the rows bring. Terms and signatures are computed again, and stored keys
+    /// are written as primary keys.
     fn stored_fields(&self) -> Vec<&'r FieldSchema> {
         let schema = &self.old.schema;
-        let fields = schema.fields.iter();
+        let fields = schema.visible_fields();
         fields.filter(|it| !schema.is_computed(it.id)).collect()
     }
 
@@ -248,8 +249,18 @@ impl<'r> Fitting<'r> {
 
     /// Refuses a collection that can't take the rows, before it is changed.
     fn check_fields(&self) -> Result<(), Failure> {
+        let client_key = |meta: &CollectionMeta| {
+            meta.schema
+                .has_namespaces()
+                .then(|| meta.schema.client_primary().name.clone())
+        };
+        if client_key(self.old) != client_key(&self.meta) {
+            return Err(Failure::invalid(
+                "another collection has its name, and another primary key or value of enable_namespace: rename that one",
+            ));
+        }
         for field in self.stored_fields() {
-            let fits = match self.meta.schema.field(&field.name) {
+            let fits = match self.meta.schema.stored_field(&field.name) {
                 _ if self.was_dropped(field) => true,
                 Some(now) => {
                     (&now.data_type, now.dim, now.is_primary)
@@ -443,7 +454,7 @@ impl<'r> Fitting<'r> {
         let old = self.old;
         for index in &old.indexes {
             let field = old.schema.field_by_id(index.field);
-            let Some(field) = field.and_then(|it| self.meta.schema.field(&it.name)) else {
+            let Some(field) = field.and_then(|it| self.meta.schema.stored_field(&it.name)) else {
                 continue;
             };
             if self
@@ -483,7 +494,7 @@ impl<'r> Fitting<'r> {
 pub(super) fn fields_only_here(old: &CollectionMeta, here: &CollectionMeta) -> Vec<FieldSchema> {
     let fields = here.schema.fields.iter();
     fields
-        .filter(|it| !here.schema.is_computed(it.id) && old.schema.field(&it.name).is_none())
+        .filter(|it| !here.schema.is_computed(it.id) && old.schema.stored_field(&it.name).is_none())
         .cloned()
         .collect()
 }

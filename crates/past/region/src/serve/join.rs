@@ -66,6 +66,7 @@ impl Region {
             topology: topology.to_bytes(),
             site: joining.id.0,
             format_level: self.catalog.snapshot().format_level().number(),
+            defers_erasure: self.catalog.snapshot().defaults().defers_erasure,
             next_id: self.catalog.next_id().await?,
         })
     }

@@ -127,6 +127,7 @@ async fn rows(region: &Region, question: RowsQuestion) -> Result<Rows, Failure> 
             let age_ms = age.as_secs().saturating_mul(1_000);
             question.expiry_ms.saturating_sub(age_ms)
         }),
+        one_per_namespace: false,
     };
     // Use a separate pool, so that searches are not slowed down.
     let pool = CpuPool::new(1).map_err(|error| Failure::internal(error.to_string()))?;
@@ -183,7 +184,15 @@ async fn add_segment(
             None => entry.partition,
         };
         let listed = question.listed.clone();
-        let added = pool.run(move || digest.add(&page.batch, partition, &listed).map(|()| digest));
+        let namespaced = meta
+            .schema
+            .has_namespaces()
+            .then(|| Arc::clone(&meta.schema));
+        let added = pool.run(move || {
+            digest
+                .add(&page.batch, partition, namespaced.as_deref(), &listed)
+                .map(|()| digest)
+        });
         digest = added.await??;
     }
 }

@@ -8,7 +8,7 @@ use std::{
 use arrow_array::{Array, RecordBatch, cast::AsArray, downcast_primitive_array};
 use arrow_buffer::ToByteSlice;
 use arrow_schema::DataType as Arrow;
-use holdfast_types::{Failure, PartitionId, Pk, PkList};
+use holdfast_types::{CollectionSchema, Failure, Namespace, PartitionId, Pk, PkList};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -27,11 +27,13 @@ pub(super) struct Digest {
 }
 
 impl Digest {
-    /// Adds rows of a partition, whose first column has the keys.
+    /// Adds rows of a partition, whose first column has the keys. `namespaced` is the schema, if
+    /// those are stored keys.
     pub(super) fn add(
         &mut self,
         rows: &RecordBatch,
         partition: PartitionId,
+        namespaced: Option<&CollectionSchema>,
         listed: &BTreeSet<u16>,
     ) -> Result<(), Failure> {
         let keys = PkList::from_array(&**rows.column(0));
@@ -48,15 +50,26 @@ impl Digest {
             let add = |sum: &mut u64| *sum = sum.wrapping_add(hash);
             add(self.sums.entry(bucket).or_default());
             if listed.contains(&bucket) {
-                let shown = match key {
-                    Pk::Int(number) => number.to_string(),
-                    Pk::Str(text) => format!("{text:?}"),
+                let shown = match namespaced.zip(Namespace::of_key(&key)) {
+                    Some((schema, namespace)) => format!(
+                        "{} of namespace {:?}",
+                        literal(&schema.client_key(&key)?),
+                        namespace.name()
+                    ),
+                    None => literal(&key),
                 };
                 add(self.keys.entry(shown).or_default());
             }
             self.rows += 1;
         }
         Ok(())
+    }
+}
+
+fn literal(key: &Pk) -> String {
+    match key {
+        Pk::Int(number) => number.to_string(),
+        Pk::Str(text) => format!("{text:?}"),
     }
 }
 

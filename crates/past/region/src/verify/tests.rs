@@ -65,7 +65,7 @@ impl Site for Given {
                 let mut digest = Digest::default();
                 let redefined = 0;
                 for rows in self.rows.chunks(self.segment_rows) {
-                    digest.add(&batch(rows), PartitionId(1), &listed)?;
+                    digest.add(&batch(rows), PartitionId(1), None, &listed)?;
                 }
                 to_json(&Rows::Read { redefined, digest })
             }

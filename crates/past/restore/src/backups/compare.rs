@@ -68,6 +68,7 @@ impl RestoreService {
             shards: Arc::new([shard]),
             partitions: None,
             allows_standby: false,
+            namespace: None,
         };
         let mut rows = 0;
         let mut after = None;
@@ -126,5 +127,6 @@ fn page(meta: &CollectionMeta, at: Timestamp, after: Option<Pk>, rows: usize) ->
         after,
         at,
         ttl_before: None,
+        one_per_namespace: false,
     }
 }

@@ -4,12 +4,14 @@
 //! is missing or differs is written again, like an upsert. Both states are read from files, so the
 //! collection need not be loaded. A second run finds nothing more to write.
 //!
-//! | module   | what it knows                                        |
-//! |----------|------------------------------------------------------|
-//! | `fields` | how rows of an earlier schema become rows of today's |
-//! | `undo`   | the rows of one delete, instead of those of a filter |
+//! | module      | what it knows                                        |
+//! |-------------|------------------------------------------------------|
+//! | `fields`    | how rows of an earlier schema become rows of today's |
+//! | `namespace` | all rows of one namespace, also from a backup        |
+//! | `undo`      | the rows of one delete, instead of those of a filter |
 
 mod fields;
+mod namespace;
 mod undo;
 
 use std::{
@@ -32,12 +34,13 @@ use holdfast_runtime::CpuPool;
 use holdfast_scan::{Query, open_any_size};
 use holdfast_segment::{QuerySpec, Rows, SealedSegment};
 use holdfast_types::{
-    Code, Coded, CollectionSchema, Failure, PartitionId, Pk, PkList, Timestamp, Zone,
+    Code, Coded, CollectionId, CollectionSchema, Failure, Namespace, PartitionId, Pk, PkList,
+    Timestamp, Zone,
     backup::{BackupReport, BackupScope, RestoreRows, RestoredRows},
     columns,
 };
 
-use self::fields::FieldMap;
+use self::{fields::FieldMap, namespace::rows_within};
 use crate::{RestoreService, window::are_related};
 
 /// Rows compared and written per batch, unless they are large.
@@ -65,10 +68,25 @@ impl Throttle<'_> {
     }
 }
 
+/// Which rows a restore brings back, and how.
+struct Request<'r> {
+    name: CollectionName,
+    /// The collection that had the name when the restore began.
+    target: CollectionId,
+    /// The timestamp of the earlier rows.
+    at: Timestamp,
+    namespace: Option<Namespace>,
+    /// Without a filter, all rows of the namespace are restored, and its newer ones are deleted.
+    filter: Option<Arc<Predicate>>,
+    is_dry_run: bool,
+    throttle: Throttle<'r>,
+}
+
 /// The inputs and the progress of a row restore.
 struct RowRestore<'r> {
     then: &'r ExportedCollection,
     now: &'r ExportedCollection,
+    namespace: Option<Namespace>,
     fields: FieldMap,
     /// The query for the rows that matched the filter at the restored moment.
     old_spec: QuerySpec,
@@ -91,6 +109,7 @@ impl RestoreService {
         let RestoreRows {
             database,
             collection,
+            namespace,
             filter,
             at,
             is_dry_run,
@@ -100,11 +119,14 @@ impl RestoreService {
             database: database.clone(),
             collection: collection.clone(),
         };
-        let scopes = [BackupScope::Collection {
-            database: database.clone(),
-            collection: collection.clone(),
-        }];
-        let target = self.resolve(&name)?.id;
+
+        let today = self.resolve(&name)?;
+        let namespace = self.namespace_in(&today, namespace.as_deref()).await?;
+        if today.schema.has_namespaces() && namespace.is_none() {
+            return Err(Failure::invalid(format!(
+                "collection {collection} has namespaces, each with its own keys: name one with --namespace"
+            )));
+        }
         progress.enter("reading the state");
         let (past, _) = self.collection_at(&name, *at).await?;
         let then = past.only()?;
@@ -113,6 +135,42 @@ impl RestoreService {
         if then.meta.missing_keys_differ() {
             filter = Arc::new(Arc::unwrap_or_clone(filter).with_missing_keys_different());
         }
+        let request = Request {
+            name,
+            target: today.id,
+            at: *at,
+            namespace,
+            filter: Some(filter),
+            is_dry_run: *is_dry_run,
+            throttle: Throttle {
+                claim,
+                bytes_per_second: *bytes_per_second,
+            },
+        };
+        Box::pin(self.restore_rows_of(then, request, progress)).await
+    }
+
+    /// Compares the requested rows of `then` with the present ones, and writes the difference.
+    async fn restore_rows_of(
+        &self,
+        then: &ExportedCollection,
+        request: Request<'_>,
+        progress: &Progress,
+    ) -> Result<BackupReport, Failure> {
+        let Request {
+            name,
+            target,
+            at,
+            namespace,
+            filter,
+            is_dry_run,
+            throttle,
+        } = request;
+        let collection = name.collection;
+        let scopes = [BackupScope::Collection {
+            database: name.database,
+            collection: collection.clone(),
+        }];
         let present = self.present_state(&scopes).await?;
         let now = present.only()?;
         if now.meta.id != target {
@@ -141,24 +199,26 @@ impl RestoreService {
             // An export has only the rows of its moment.
             at: present.state.ts,
             ttl_before: now.meta.expired(|age| self.parts.clock.unix_ms_ago(age)),
+            one_per_namespace: false,
         };
         let had_expiry = fields.had_expiry(&now.meta);
         let mut work = RowRestore {
             then,
             now,
             old_spec: QuerySpec {
-                filter: Some(filter),
+                filter,
+                // The backup of another server may be ahead of the clock here.
+                at: at.max(new_spec.at),
+                after: namespace.as_ref().map(namespace::before),
                 fields: fields.read_then(),
                 ttl_before: new_spec.ttl_before.filter(|_| had_expiry),
                 ..new_spec.clone()
             },
             new_spec,
+            namespace,
             fields,
-            is_dry_run: *is_dry_run,
-            throttle: Throttle {
-                claim,
-                bytes_per_second: *bytes_per_second,
-            },
+            is_dry_run,
+            throttle,
             pool: CpuPool::with_budget(1, &self.parts.budget)
                 .map_err(|e| Failure::internal(e.to_string()))?,
             counts: RestoredRows::default(),
@@ -172,6 +232,10 @@ impl RestoreService {
                     .await
                     .map_err(|failure| work.after_writes(failure))?;
             }
+        }
+        if work.old_spec.filter.is_none() {
+            let deleted = self.delete_added_rows(&mut work).await;
+            deleted.map_err(|failure| work.after_writes(failure))?;
         }
         report.rows = Some(work.counts);
         Ok(report)
@@ -197,7 +261,13 @@ impl RestoreService {
             }
             for shard in then.shard_ids() {
                 let segments = self
-                    .open_rows(work.then, shard.index, Some(was.id), pool)
+                    .open_rows(
+                        work.then,
+                        shard.index,
+                        Some(was.id),
+                        work.namespace.as_ref(),
+                        pool,
+                    )
                     .await?;
                 let any = QuerySpec {
                     limit: Some(1),
@@ -223,12 +293,17 @@ impl RestoreService {
         let (was, is) = partition.unzip();
         let meta = Arc::clone(&work.now.meta);
         let pool = Arc::clone(&work.pool);
-        let old_segments = self.open_rows(work.then, shard, was, &pool).await?;
+        let namespace = work.namespace.as_ref();
+        let old_segments = self
+            .open_rows(work.then, shard, was, namespace, &pool)
+            .await?;
         if old_segments.is_empty() {
             return Ok(());
         }
-        let new_segments = self.open_rows(work.now, shard, is, &pool).await?;
-        let mut after = None;
+        let new_segments = self
+            .open_rows(work.now, shard, is, namespace, &pool)
+            .await?;
+        let mut after = work.old_spec.after.clone();
         loop {
             let page = QuerySpec {
                 after,
@@ -237,6 +312,7 @@ impl RestoreService {
             let old = self
                 .read_page(page, &work.then.meta, &old_segments, &pool)
                 .await?;
+            let old = rows_within(namespace, old)?;
             if old.is_empty() {
                 return Ok(());
             }
@@ -263,11 +339,13 @@ impl RestoreService {
         }
     }
 
+    /// Opens the segments of a shard that may have rows of the partition and the namespace.
     async fn open_rows(
         &self,
         collection: &ExportedCollection,
         shard: u32,
         partition: Option<PartitionId>,
+        namespace: Option<&Namespace>,
         pool: &CpuPool,
     ) -> Result<Vec<Arc<SealedSegment>>, Failure> {
         let mut segments = Vec::new();
@@ -275,6 +353,12 @@ impl RestoreService {
             return Ok(segments);
         };
         for entry in &manifest.segments {
+            if let Some(namespace) = namespace {
+                let bounds = self.parts.store.bounds(entry).await?;
+                if !namespace.overlaps(&bounds.pk_min, &bounds.pk_max) {
+                    continue;
+                }
+            }
             if partition.is_none_or(|partition| entry.partition == partition) {
                 let opened = open_any_size(&self.parts.store, pool, entry, &collection.meta);
                 segments.push(opened.await?);
@@ -314,13 +398,25 @@ impl RestoreService {
             rows: Some(rows),
             deletes: None,
         });
+        self.write_parts(meta, parts.collect(), unchanged_since)
+            .await?;
+        throttle.after(bytes).await;
+        Ok(())
+    }
+
+    async fn write_parts(
+        &self,
+        meta: &CollectionMeta,
+        parts: Vec<WritePart>,
+        unchanged_since: Option<Timestamp>,
+    ) -> Result<(), Failure> {
         let request = WriteRequest {
             name: None,
             collection: meta.id,
             unchanged_since,
             // A request id lets the write be retried if its answer is lost.
             request: Some(uuid::Uuid::new_v4().as_u64_pair()),
-            parts: parts.collect(),
+            parts,
         };
         let mut tries = 0;
         loop {
@@ -332,19 +428,16 @@ impl RestoreService {
                 {
                     tokio::time::sleep(WRITE_PAUSE).await;
                 }
-                Err(failure) => return Err(failure),
-                Ok(_) => break,
+                written => return written.map(drop),
             }
         }
-        throttle.after(bytes).await;
-        Ok(())
     }
 }
 
 impl RowRestore<'_> {
     /// Adds to `failure` what was already restored before it occurred.
     fn after_writes(&self, failure: Failure) -> Failure {
-        match self.counts.deleted + self.counts.changed {
+        match self.counts.deleted + self.counts.changed + self.counts.added.unwrap_or(0) {
             written if written == 0 || self.is_dry_run => failure,
             written => failure.within(format_args!(
                 "after {written} rows were restored (run it again for the others)"

@@ -6,7 +6,7 @@ use holdfast_access::privilege::ANY;
 use holdfast_backup::snapshots::backup_of;
 use holdfast_types::{
     DatabaseId, Failure,
-    backup::{BackupName, BackupTask, Branch, Restore, RestoreAt, RestoreSnapshot},
+    backup::{BackupName, BackupTask, Branch, EarlierState, Restore, RestoreAt, RestoreSnapshot},
 };
 
 use crate::RestoreService;
@@ -56,6 +56,13 @@ impl RestoreService {
                 ..
             }) => (scope.names(), Some(*at)),
             BackupTask::RestoreRows(it) => ((&*it.database, Some(&*it.collection)), Some(it.at)),
+            BackupTask::RestoreNamespace(it) => match &it.from {
+                EarlierState::Moment(at) => ((&*it.database, Some(&*it.collection)), Some(*at)),
+                EarlierState::Backup(backup) => {
+                    let found = self.backed_up_database(backup, &it.database).await?;
+                    return Ok(found.map(|id| vec![id]));
+                }
+            },
             BackupTask::UndoDelete(it) => return self.databases_during(it).await.map(Some),
             BackupTask::RestoreDropped {
                 scope, partition, ..

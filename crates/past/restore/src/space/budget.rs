@@ -251,7 +251,7 @@ impl RestoreService {
         let backups = self.own_backups.kept_objects();
         let mut usage = passes
             .collector
-            .measure(self.time_of_pass(), &backups, &mut kept.objects)
+            .measure(&backups, &mut kept.objects)
             .await?;
         let files_before = |cut| {
             kept.objects

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use holdfast_meta::Definition;
 use holdfast_node_api::{
-    coordinator::{PurgeHistoryRequest, TrimmedHistory},
+    coordinator::{CollectionName, PurgeHistoryRequest, TrimmedHistory},
     stream_node::FlushChannelRequest,
 };
 use holdfast_storage::history::Subject;
@@ -83,6 +83,20 @@ impl RestoreService {
             );
             return Err(Failure::new(Code::CollectionNotFound, problem));
         }
+        self.purge_collections(name, present.map(|meta| meta.id), dropped)
+            .await
+    }
+
+    /// Gives up the history of these collections, which have or had `name`, and frees its bytes.
+    ///
+    /// # Errors
+    /// As [`Self::trim_history`].
+    pub async fn purge_collections(
+        &self,
+        name: &CollectionName,
+        present: Option<CollectionId>,
+        dropped: Vec<CollectionId>,
+    ) -> Result<TrimmedHistory, Failure> {
         let freed_before = self.freed().await;
         for id in dropped {
             self.note_trimmed(Some(id), self.record_purge(id).await?)?;
@@ -91,9 +105,9 @@ impl RestoreService {
         drop(Box::pin(self.reclaim(Timestamp::ZERO)).await);
         let flushed = self.flush_channels(Timestamp::ZERO, PATIENCE).await;
         let mut begin = Timestamp::ZERO;
-        if let Some(meta) = present {
-            self.drop_dead_rows(Some(meta.id), PATIENCE).await?;
-            begin = self.record_purge(meta.id).await?;
+        if let Some(id) = present {
+            self.drop_dead_rows(Some(id), PATIENCE).await?;
+            begin = self.record_purge(id).await?;
         }
         self.reclaim_fully(Timestamp::ZERO).await?;
         self.measure_again().await?;

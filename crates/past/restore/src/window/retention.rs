@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use futures::StreamExt;
 use holdfast_meta::{CollectionMeta, Definition};
 use holdfast_storage::{
     ObjectPath, StorageError,
@@ -377,25 +378,30 @@ impl RestoreService {
                 kept.checkpoints
                     .insert((entry, channel), base.checkpoint(channel));
             }
+            let mut unread = Vec::new();
             for (shard, object) in base.manifests() {
-                let first = firsts.get(&shard.collection).copied();
-                if first.is_none_or(|first| entry.ts < first) {
-                    continue;
-                }
-                if !kept.objects.contains_key(&object.path) {
+                let is_needed = firsts
+                    .get(&shard.collection)
+                    .is_some_and(|first| *first <= entry.ts);
+                if is_needed && !kept.objects.contains_key(&object.path) {
                     kept.objects
                         .insert(object.path.clone(), (object.size, entry.ts));
-                    if let Some(manifest) =
-                        readable(history.manifest(object).await, &mut kept.damage)?
-                    {
-                        for file in manifest.objects() {
-                            kept.objects
-                                .entry(file.path.clone())
-                                .or_insert((file.size, entry.ts));
-                        }
-                        covers.insert(object.path.clone(), manifest.covers_lsn);
-                    }
+                    unread.push((*shard, object.clone()));
                 }
+            }
+            let mut reads = self.parts.manifests.read_each(unread);
+            while let Some((_, object, read)) = reads.next().await {
+                if let Some(manifest) = readable(read, &mut kept.damage)? {
+                    for file in manifest.objects() {
+                        kept.objects
+                            .entry(file.path.clone())
+                            .or_insert((file.size, entry.ts));
+                    }
+                    covers.insert(object.path, manifest.covers_lsn);
+                }
+            }
+            for (shard, object) in base.manifests() {
+                let first = firsts.get(&shard.collection).copied();
                 if let Some(covers) = covers.get(&object.path).filter(|_| first == Some(entry.ts)) {
                     let start = starts.entry(shard.collection).or_default();
                     start.insert(shard.index, *covers);

@@ -6,10 +6,9 @@ use holdfast_types::{
     Code, CollectionId, Failure, FieldId, PartitionId, Timestamp, schema::FIRST_USER_FIELD,
 };
 
-use super::renaming::noting_move;
 use super::{
     ATTEMPTS_MAX, Catalog, alias_name_conflict, changed_too_often, collection_name_not_found,
-    collection_not_found, put, size::check_growth,
+    collection_not_found, put, renaming::noting_move, size::check_growth,
 };
 use crate::{
     CollectionMeta, CollectionState, DatabaseMeta, Expect, NameOf, NewCollection, PartitionMeta,
@@ -126,6 +125,7 @@ impl Catalog {
             updated: now,
             redefined: now,
             moment: None,
+            defaults: self.snapshot().defaults(),
             next_field_id: last_field
                 .map_or(FIRST_USER_FIELD, |last| FieldId(last.saturating_add(1)))
                 .max(FIRST_USER_FIELD),

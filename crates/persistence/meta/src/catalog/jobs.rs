@@ -7,7 +7,9 @@
 use futures::{StreamExt, stream::BoxStream};
 use holdfast_types::{
     CollectionId, Failure,
-    backup::{BackupJob, BackupName, BackupOutcome, BackupProgress, BackupScope, BackupTask},
+    backup::{
+        BackupJob, BackupName, BackupOutcome, BackupProgress, BackupScope, BackupTask, EarlierState,
+    },
 };
 
 use super::{ATTEMPTS_MAX, Catalog, changed_too_often, imports::Import, put};
@@ -155,8 +157,10 @@ impl Job {
         if let JobState::Failed { reason, .. } = &mut self.state {
             keys.reveal(reason).await;
         }
-        if let Work::Backup(BackupTask::RestoreRows(it), _) = &mut self.work {
-            keys.reveal(&mut it.filter).await;
+        if let Work::Backup(task, _) = &mut self.work {
+            for text in task.row_texts() {
+                keys.reveal(text).await;
+            }
         }
     }
 
@@ -203,6 +207,7 @@ impl Work {
                 return Some(database);
             }
             BackupTask::RestoreRows(it) => return Some(&it.database),
+            BackupTask::RestoreNamespace(it) => return Some(&it.database),
             BackupTask::UndoDelete(it) => return Some(&it.database),
             BackupTask::Branch(it) => return Some(&it.to_database),
             BackupTask::RestoreSnapshot(it) => return Some(&it.to_database),
@@ -268,6 +273,16 @@ impl Work {
                         it.at.to_utc()
                     ),
                 ),
+                BackupTask::RestoreNamespace(it) => {
+                    let from = match &it.from {
+                        EarlierState::Moment(at) => format!("@{}", at.to_utc()),
+                        EarlierState::Backup(it) => format!(" from {}", path(it)),
+                    };
+                    (
+                        "restore",
+                        format!("a namespace of {}.{}{from}", it.database, it.collection),
+                    )
+                }
                 BackupTask::UndoDelete(it) => (
                     "restore",
                     format!("delete {} of {}.{}", it.id, it.database, it.collection),

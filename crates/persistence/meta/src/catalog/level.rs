@@ -1,12 +1,29 @@
 //! Raises the format level of the store.
 
 use bytes::Bytes;
-use holdfast_types::{Code, Failure};
+use holdfast_types::{Code, CollectionSchema, Failure};
 
 use super::Catalog;
 use crate::{Expect, FormatLevel, MetaError, Txn, format_level::cluster_id_in, keys};
 
 impl Catalog {
+    /// Refuses a schema that the releases of the store's format level would misread.
+    ///
+    /// # Errors
+    /// `Unsupported`, with the command that raises the level.
+    pub fn check_level_allows(&self, schema: &CollectionSchema) -> Result<(), Failure> {
+        let level = self.snapshot().format_level();
+        if schema.has_namespaces() && level < FormatLevel::V4 {
+            return Err(Failure::new(
+                Code::Unsupported,
+                format!(
+                    "namespaces need format level 4, but this store is at level {level}: run `holdfast upgrade finish` first"
+                ),
+            ));
+        }
+        Ok(())
+    }
+
     /// Raises the store to a level, together with `txn`, whose conditions say that no older
     /// process is a member. Returns false when a condition failed, and true also when the store has
     /// that level already.
@@ -40,6 +57,21 @@ impl Catalog {
             txn = txn.put(keys::CLUSTER_ID, to.cluster_id_value(id));
         }
         self.commit(txn).await
+    }
+
+    /// Makes a new store keep the deadline for erasure of an upgraded one, whose data it takes over.
+    ///
+    /// # Errors
+    /// Any error of the store.
+    pub async fn stop_deferring_erasure(&self) -> Result<(), Failure> {
+        let _ddl = self.take_turn(&self.ddl).await?;
+        let snapshot = self.snapshot();
+        if snapshot.defaults().defers_erasure {
+            let value = snapshot.format_level().encode();
+            self.commit(Txn::new().put(keys::FORMAT_LEVEL, value))
+                .await?;
+        }
+        Ok(())
     }
 
     /// Gives the empty store of a new standby site the lower level of its primary.

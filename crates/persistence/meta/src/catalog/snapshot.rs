@@ -13,7 +13,8 @@ use super::{
 };
 use crate::{
     AliasMeta, Changes, CollectionMeta, CollectionState, DatabaseMeta, FormatLevel, MetaError,
-    Range, ResourceGroups, codec, keys, topology::Topology,
+    Range, ResourceGroups, codec, format_level::defers_erasure, keys, property::Defaults,
+    topology::Topology,
 };
 
 /// Everything in the catalog at one revision of the store. Never changes.
@@ -21,6 +22,7 @@ use crate::{
 pub struct CatalogSnapshot {
     revision: u64,
     format_level: FormatLevel,
+    defers_erasure: bool,
     last_change: Timestamp,
     databases: Arc<BTreeMap<String, Arc<DatabaseMeta>>>,
     keyrings: Arc<Keyrings>,
@@ -59,6 +61,15 @@ impl CatalogSnapshot {
     #[must_use]
     pub fn format_level(&self) -> FormatLevel {
         self.format_level
+    }
+
+    /// The defaults of a collection that is created now.
+    #[must_use]
+    pub fn defaults(&self) -> Defaults {
+        Defaults {
+            divides_by_vector: self.format_level >= FormatLevel::V4,
+            defers_erasure: self.defers_erasure,
+        }
     }
 
     /// Timestamp of the last change of a definition that was recorded for the recovery window.
@@ -283,6 +294,7 @@ impl CatalogSnapshot {
         let mut snapshot = Self {
             revision: range.revision,
             format_level: FormatLevel::decode(level.map(|v| &v.value))?,
+            defers_erasure: false,
             last_change: Timestamp::ZERO,
             databases: Arc::default(),
             keyrings: Arc::default(),
@@ -330,6 +342,7 @@ impl CatalogSnapshot {
                 Arc::make_mut(&mut self.keyrings).apply(key, value, revision)?;
             } else if key == keys::FORMAT_LEVEL {
                 self.format_level = FormatLevel::decode(value)?;
+                self.defers_erasure = defers_erasure(value)?;
             } else if key == keys::LAST_CHANGE {
                 self.last_change = decode_timestamp(value)?;
             } else if key == keys::TOPOLOGY {

@@ -11,7 +11,7 @@ use holdfast_types::{
 use super::{InvalidField, items, pairs_from_wire, pairs_to_wire, positive, schema};
 use crate::{
     CollectionMeta, CollectionState, IndexKind, IndexMeta, JsonPathMeta, LoadSpec, Moment,
-    PartitionMeta, model::CONSISTENCY_MAX,
+    PartitionMeta, model::CONSISTENCY_MAX, property::Defaults,
 };
 
 pub(super) fn to_wire(meta: &CollectionMeta) -> pb::Collection {
@@ -35,6 +35,7 @@ pub(super) fn to_wire(meta: &CollectionMeta) -> pb::Collection {
         state,
         truncated,
         moment,
+        defaults,
     } = meta;
     pb::Collection {
         id: id.0,
@@ -59,6 +60,8 @@ pub(super) fn to_wire(meta: &CollectionMeta) -> pb::Collection {
         }
         .into(),
         truncated: truncated.0,
+        divides_by_vector: defaults.divides_by_vector,
+        defers_erasure: defaults.defers_erasure,
         moment: moment.map(|Moment { collection, at }| pb::Moment {
             collection: collection.0,
             at: at.0,
@@ -87,6 +90,8 @@ pub(super) fn from_wire(wire: pb::Collection) -> Result<CollectionMeta, InvalidF
         state,
         truncated,
         moment,
+        divides_by_vector,
+        defers_erasure,
     } = wire;
     let schema = schema.ok_or_else(|| InvalidField::new("schema", "absent"))?;
     if shards.is_empty() {
@@ -120,6 +125,10 @@ pub(super) fn from_wire(wire: pb::Collection) -> Result<CollectionMeta, InvalidF
         next_field_id: FieldId(positive("next_field_id", next_field_id)?),
         state: state_from_wire(state)?,
         truncated: Timestamp(truncated),
+        defaults: Defaults {
+            divides_by_vector,
+            defers_erasure,
+        },
         moment: moment.map(|pb::Moment { collection, at }| Moment {
             collection: CollectionId(collection),
             at: Timestamp(at),

@@ -132,6 +132,7 @@ pub(crate) fn full_collection() -> CollectionMeta {
         updated: Timestamp(u64::MAX),
         redefined: Timestamp(u64::MAX),
         moment: None,
+        defaults: crate::property::Defaults::default(),
         next_field_id: FieldId(105),
         state: CollectionState::Dropping,
         truncated: Timestamp(9),

@@ -130,3 +130,21 @@ fn the_note_of_a_log_node_counts_only_for_the_start_that_wrote_it() {
     other_disk.storage = [2; 16];
     assert_eq!((restarted.level(&notes), other_disk.level(&notes)), (1, 1));
 }
+
+#[tokio::test]
+async fn only_a_new_store_defers_erasure() {
+    let defaults = |catalog: &Catalog| {
+        let defaults = catalog.snapshot().defaults();
+        (defaults.divides_by_vector, defaults.defers_erasure)
+    };
+    let new = open(&Arc::new(MemoryStore::new())).await.unwrap();
+    assert_eq!(defaults(&new), (true, true));
+    new.stop_deferring_erasure().await.unwrap();
+    assert_eq!(defaults(&new), (true, false));
+
+    let old = open(&old_store().await).await.unwrap();
+    assert_eq!(defaults(&old), (false, false));
+    let raised = old.raise_format_level(FormatLevel::V4, Txn::new()).await;
+    assert!(raised.unwrap());
+    assert_eq!(defaults(&old), (true, false));
+}

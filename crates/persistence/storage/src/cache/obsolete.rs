@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use futures::StreamExt;
 use holdfast_crypto::KeyringId;
 use holdfast_types::{Code, Coded};
 
@@ -84,25 +85,31 @@ impl Cache {
         let mut obsolete = self.unmapped();
         if !obsolete.is_empty() {
             let mut known = std::mem::take(listed);
-            for (_, object) in manifests.pointers().await? {
-                let digests = match known.remove(&object.blake3) {
-                    Some(digests) => digests,
-                    None => match manifests.manifest(&object).await {
-                        // Another shard's damaged manifest must not keep the rows of a locked
-                        // database in the cache.
-                        Err(e) if e.code() == Code::Corrupt && !locked.is_empty() => continue,
-                        manifest => manifest?
-                            .objects()
-                            .map(|it| (it.blake3, it.key().map(|key| key.keyring)))
-                            .collect(),
-                    },
-                };
-                for (digest, keyring) in &digests {
-                    if keyring.is_none_or(|keyring| !locked.contains(&keyring)) {
-                        obsolete.remove(digest);
-                    }
+            let mut unread = Vec::new();
+            for (shard, object) in manifests.pointers().await? {
+                if let Some(digests) = known.remove(&object.blake3) {
+                    listed.insert(object.blake3, digests);
+                } else {
+                    unread.push((shard, object));
                 }
+            }
+            let mut reads = manifests.read_each(unread);
+            while let Some((_, object, read)) = reads.next().await {
+                let digests = match read {
+                    // Another shard's damaged manifest must not keep the rows of a locked
+                    // database in the cache.
+                    Err(e) if e.code() == Code::Corrupt && !locked.is_empty() => continue,
+                    manifest => manifest?
+                        .objects()
+                        .map(|it| (it.blake3, it.key().map(|key| key.keyring)))
+                        .collect(),
+                };
                 listed.insert(object.blake3, digests);
+            }
+            for (digest, keyring) in listed.values().flatten() {
+                if keyring.is_none_or(|keyring| !locked.contains(&keyring)) {
+                    obsolete.remove(digest);
+                }
             }
         }
         Ok(self.erase(obsolete).await?)

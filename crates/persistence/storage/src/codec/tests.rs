@@ -99,6 +99,17 @@ fn a_manifest_with_replacements_has_the_bytes_of_version_4() {
 }
 
 #[test]
+fn a_manifest_with_a_placed_segment_has_the_bytes_of_version_6() {
+    let golden = include_bytes!("golden/manifest-6.bin");
+    let mut placed = manifest();
+    placed.segments[0].sector = Sector::ROOT.child(9).child(3);
+    assert_eq!(hex(&encode_manifest(&placed)), hex(golden));
+    assert_eq!(golden[4], 6);
+    assert_eq!(decode_manifest(&Bytes::from_static(golden)), Ok(placed));
+    refuse(|m| m.segments[0].sector = Some(2), "sector");
+}
+
+#[test]
 fn the_partitions_of_a_mixed_segment_are_checked() {
     let check = |change: fn(&mut wire::Segment), problem: &str| {
         let change = |message: &mut wire::Manifest| {

@@ -1,25 +1,41 @@
 //! Lists the objects, calls [`plan`] and deletes.
+//!
+//! A pass follows the pointers twice. The first time only spares it from keeping the names of objects
+//! that are in use. The evidence comes from the second time, after the listing.
 
 mod expedited;
+mod listing;
+mod marks;
 mod usage;
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeSet, HashMap, HashSet},
     sync::Arc,
     time::Duration,
 };
 
-use futures::TryStreamExt;
-use holdfast_types::{Code, Coded, CollectionId, Lsn};
+use futures::{StreamExt, TryStreamExt, stream};
 
 pub use self::expedited::Reclaimed;
+use self::{
+    listing::Scope,
+    marks::{Fingerprint, Marks, Retained},
+    usage::Sizes,
+};
 use super::{AgedObject, Condemned, Evidence, Pins, Plan, plan};
 use crate::{
-    Manifests, ObjectInfo, ObjectPath, StorageError,
+    Manifests, ObjectPath, StorageError,
     imported::{self, Replays},
     manifests::LoadError,
-    paths::{self, FOLDERS, ObjectName},
+    paths::ObjectName,
 };
+
+/// The most objects that a pass considers for deletion. Later passes take the others.
+const CANDIDATES_MAX: usize = 500_000;
+/// The most objects that are deleted from a bucket at once.
+pub(super) const DELETES: usize = 64;
+/// Like [`DELETES`] for a folder, where each delete takes a thread.
+const LOCAL_DELETES: usize = 4;
 
 /// How long objects and manifest versions are kept.
 #[derive(Clone, Debug)]
@@ -92,7 +108,11 @@ pub struct Collector {
     released: HashSet<ObjectPath>,
     /// The sizes of the objects that remained after the last pass, so that measuring a bucket needs
     /// no listing.
-    sizes: Option<HashMap<ObjectPath, u64>>,
+    sizes: Option<Sizes>,
+    /// The most objects that a pass considers for deletion.
+    pub(super) candidates_max: usize,
+    /// How many candidates the next pass skips, because earlier passes have considered them.
+    next_candidate: usize,
 }
 
 impl Collector {
@@ -107,6 +127,8 @@ impl Collector {
             young: HashMap::new(),
             window: Replays::default(),
             sizes: None,
+            candidates_max: CANDIDATES_MAX,
+            next_candidate: 0,
             released: HashSet::new(),
         }
     }
@@ -120,19 +142,19 @@ impl Collector {
     ///
     /// # Errors
     /// If the objects can't be listed or the manifests can't be read, nothing was deleted. If a
-    /// delete failed, those before it are done. Either way the next pass continues.
+    /// delete failed, others may be done. Either way the next pass continues.
     ///
     /// # Cancel safety
     /// Cancel safe: a later pass deletes the rest.
     pub async fn run_once(&mut self, now: Now) -> Result<Report, LoadError> {
         let grace = self.policy.grace;
         self.released.extend(self.pins.begin_pass());
+        let marks = self.mark(now, self.policy.version_age_max).await?;
         // List before gathering the evidence: a commit between the two is either in the evidence,
         // or its objects are young.
-        let objects = self.list(now).await?;
-        let (evidence, damaged) = self
-            .evidence(&objects, now, self.policy.version_age_max)
-            .await?;
+        let listing = self.list(now, &marks, Scope::Limited).await?;
+        let objects = listing.objects;
+        let (evidence, damaged) = self.evidence(&objects, marks).await?;
         let Plan {
             mut delete,
             condemned,
@@ -150,8 +172,8 @@ impl Collector {
             .sweep_staged(now.unix_ms, grace)
             .await?;
         let report = Report {
-            objects: objects.len(),
-            bytes: objects.iter().map(|o| o.size).sum(),
+            objects: listing.count,
+            bytes: listing.bytes,
             deleted: delete.len(),
             condemned: self.condemned.len(),
             unproven,
@@ -178,140 +200,101 @@ impl Collector {
             );
             delete.clear();
         }
-        let sizes = self
-            .sizes
-            .insert(listed.iter().map(|it| (it.path.clone(), it.size)).collect());
-        self.released.retain(|path| sizes.contains_key(path));
-        let mut bytes = 0;
-        for path in &*delete {
-            self.manifests.evict(path);
-            self.manifests.store().delete(path).await?;
-            bytes += sizes.remove(path).unwrap_or(0);
+        let (manifests, files): (Vec<_>, Vec<_>) = delete
+            .iter()
+            .cloned()
+            .partition(|path| matches!(path.name(), ObjectName::Manifest { .. }));
+        // Manifests go last, because they tell an expedited pass which files were replaced.
+        self.delete_concurrently(files).await?;
+        self.delete_concurrently(manifests).await?;
+        let deleted: HashSet<_> = delete.iter().map(Fingerprint::of).collect();
+        if let Some(sizes) = &mut self.sizes {
+            sizes.remove(&deleted);
+        }
+        let gone = listed
+            .iter()
+            .filter(|it| deleted.contains(&Fingerprint::of(&it.path)));
+        Ok(gone.map(|it| it.size).sum())
+    }
+
+    async fn delete_concurrently(&self, paths: Vec<ObjectPath>) -> Result<(), StorageError> {
+        let manifests = &*self.manifests;
+        let at_once = if manifests.store().is_local() {
+            LOCAL_DELETES
+        } else {
+            DELETES
+        };
+        let deletes = stream::iter(paths).map(move |path| async move {
+            manifests.evict(&path);
+            manifests.store().delete(&path).await?;
             tracing::debug!(%path, "unreachable object deleted");
-        }
-        Ok(bytes)
+            Ok::<_, StorageError>(())
+        });
+        deletes
+            .buffer_unordered(at_once)
+            .boxed()
+            .try_collect()
+            .await
     }
 
-    /// Lists all objects with their ages. An object that is dated in the future still ages from
-    /// when it appeared in listings.
-    async fn list(&mut self, now: Now) -> Result<Vec<AgedObject>, LoadError> {
-        let mut objects = Vec::new();
-        let mut young = HashMap::new();
-        for folder in FOLDERS {
-            let mut listed = std::pin::pin!(self.manifests.store().list(folder));
-            while let Some(object) = listed.try_next().await? {
-                let mut age = Duration::from_millis(now.unix_ms.saturating_sub(object.modified_ms));
-                if age <= self.policy.grace {
-                    let key = (object.path.clone(), object.modified_ms);
-                    // What is listed for the first time may have been written after `now`.
-                    let since = self.young.get(&key).map(|it| it.unwrap_or(now.monotonic));
-                    if let Some(since) = since {
-                        age = age.max(now.monotonic.saturating_sub(since));
-                    }
-                    young.insert(key, since);
-                }
-                objects.push(AgedObject {
-                    path: object.path,
-                    size: object.size,
-                    age,
-                });
-            }
-        }
-        self.young = young;
-        Ok(objects)
+    /// Marks what the pointers lead to now, with the versions that were replaced within `age_max`.
+    async fn mark(&self, now: Now, age_max: Duration) -> Result<Marks, LoadError> {
+        let mut marks = Marks::new(Retained {
+            now_ms: now.unix_ms,
+            versions_max: self.policy.versions_max,
+            age_max,
+        });
+        let pointers = self.manifests.pointers().await?;
+        marks.follow(&self.manifests, pointers).await?;
+        Ok(marks)
     }
 
-    /// Gathers which objects are in use. Also returns the number of shards with an unreadable
+    /// Whether a manifest, a pin or a replay needs the object. Once true, it stays so for the pass.
+    fn is_needed(&self, path: &ObjectPath, marks: &Marks) -> bool {
+        marks.contains(path) || self.pins.held_during_pass(path) || self.window.need(path)
+    }
+
+    /// Gathers which of the objects are in use. Also returns the number of shards with an unreadable
     /// manifest.
     async fn evidence(
         &self,
         objects: &[AgedObject],
-        now: Now,
-        version_age_max: Duration,
+        mut marks: Marks,
     ) -> Result<(Evidence, usize), LoadError> {
-        let mut damaged = 0;
         let mut evidence = Evidence::default();
         for seen in objects {
             if let ObjectName::Dropped { collection } = seen.path.name() {
                 evidence.dropped.insert(collection);
             }
         }
-        let mut revived: HashSet<CollectionId> = HashSet::new();
-        let mut covered = HashMap::new();
-        for (shard, newest) in self.manifests.pointers().await? {
-            if evidence.dropped.contains(&shard.collection) {
-                revived.insert(shard.collection);
-                continue;
-            }
-            match self
-                .mark_reachable(newest, now, version_age_max, &mut evidence)
-                .await
-            {
-                // Without evidence, nothing of this shard is deleted. The other shards need not
-                // wait.
-                Err(error) if error.code() == Code::Corrupt => {
-                    tracing::error!(%shard, error = %error.to_failure(), "a manifest can't be read; nothing of its shard is collected, nor files that it may share");
-                    damaged += 1;
-                }
-                covers => {
-                    covered.insert(shard, covers?);
-                }
+        let mut pointers = self.manifests.pointers().await?;
+        let revived: BTreeSet<_> = pointers
+            .extract_if(.., |(shard, _)| {
+                evidence.dropped.contains(&shard.collection)
+            })
+            .map(|(shard, _)| shard.collection)
+            .collect();
+        let shards: Vec<_> = pointers.iter().map(|(shard, _)| *shard).collect();
+        marks.follow(&self.manifests, pointers).await?;
+        for &shard in &shards {
+            // Record a shard's evidence only when it is complete, or objects in use would be deleted.
+            if let Some(newest) = marks.newest(shard) {
+                evidence.shards.insert(shard, newest.version);
             }
         }
         // A commit that raced with the drop has written its pointer again.
         for collection in revived {
             self.manifests.delete_pointers(collection).await?;
         }
-        evidence.reachable.extend(self.pins.during_pass());
         for AgedObject { path, .. } in objects {
-            let is_unflushed = imported::written_after(path)
-                .is_some_and(|(shard, after)| covered.get(&shard).is_some_and(|lsn| *lsn <= after));
-            if is_unflushed || self.window.need(path) {
+            let is_unflushed = imported::written_after(path).is_some_and(|(shard, after)| {
+                marks.newest(shard).is_some_and(|it| it.covers_lsn <= after)
+            });
+            if is_unflushed || self.is_needed(path, &marks) {
                 evidence.reachable.insert(path.clone());
             }
         }
+        let damaged = shards.len() - evidence.shards.len();
         Ok((evidence, damaged))
-    }
-
-    /// Adds what the retained versions of a shard need, starting at the newest. Returns the position
-    /// that the newest covers.
-    async fn mark_reachable(
-        &self,
-        newest: ObjectInfo,
-        now: Now,
-        version_age_max: Duration,
-        evidence: &mut Evidence,
-    ) -> Result<Lsn, LoadError> {
-        let manifest = self.manifests.manifest(&newest).await?;
-        let shard = manifest.shard;
-        let version = manifest.version;
-        let covers = manifest.covers_lsn;
-        let mut reachable: Vec<ObjectPath> = vec![newest.path];
-        let mut manifest = manifest;
-        for kept in 0.. {
-            reachable.extend(manifest.paths().cloned());
-            let ancestors = manifest.ancestors().into_iter();
-            reachable.extend(ancestors.map(|id| paths::ancestor(shard, id)));
-            let Some(previous) = &manifest.previous else {
-                break;
-            };
-            let replaced =
-                Duration::from_millis(now.unix_ms.saturating_sub(manifest.created.unix_ms()));
-            if kept >= self.policy.versions_max || replaced > version_age_max {
-                break;
-            }
-            let object = previous.object.clone();
-            manifest = match self.manifests.manifest(&object).await {
-                Ok(manifest) => manifest,
-                // Deleted earlier, under a stricter policy.
-                Err(LoadError::Storage(StorageError::NotFound { .. })) => break,
-                Err(e) => return Err(e),
-            };
-            reachable.push(object.path);
-        }
-        // Record a shard's evidence only when it is complete, or objects in use would be deleted.
-        evidence.shards.insert(shard, version);
-        evidence.reachable.extend(reachable);
-        Ok(covers)
     }
 }

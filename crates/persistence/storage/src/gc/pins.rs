@@ -59,11 +59,11 @@ impl Pins {
         std::mem::take(&mut self.0.lock().released)
     }
 
-    /// The objects that were pinned at any moment of the pass. A pin is dropped once a manifest names
+    /// Whether an object was pinned at any moment of the pass. A pin is dropped once a manifest names
     /// its objects, and the pass may have read the pointers before that.
-    pub(super) fn during_pass(&self) -> Vec<ObjectPath> {
+    pub(super) fn held_during_pass(&self, path: &ObjectPath) -> bool {
         let Pinned { counts, released } = &*self.0.lock();
-        counts.keys().chain(released).cloned().collect()
+        counts.contains_key(path) || released.contains(path)
     }
 }
 

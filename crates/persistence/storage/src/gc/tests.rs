@@ -18,6 +18,7 @@ use crate::{
 };
 
 mod branches;
+mod scale;
 
 const GRACE: Duration = Duration::from_secs(100);
 

@@ -1,7 +1,7 @@
 //! Manifests for tests.
 
 use holdfast_types::{
-    CollectionId, Epoch, FieldId, FileRole, IndexId, Lsn, ManifestVersion, PartitionId, Pk,
+    CollectionId, Epoch, FieldId, FileRole, IndexId, Lsn, ManifestVersion, PartitionId, Pk, Sector,
     SegmentId, ShardId, Timestamp,
 };
 
@@ -50,6 +50,8 @@ pub(crate) fn segment(id: i64) -> SegmentEntry {
         mixed: Vec::new(),
         created: Timestamp(300),
         retired_at: None,
+        sector: Sector::ROOT,
+        first_delete: None,
     }
 }
 

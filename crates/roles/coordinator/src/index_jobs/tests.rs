@@ -54,6 +54,7 @@ fn meta(indexes: Vec<IndexMeta>) -> CollectionMeta {
         updated: Timestamp::ZERO,
         redefined: Timestamp::ZERO,
         moment: None,
+        defaults: holdfast_meta::property::Defaults::default(),
         next_field_id: FieldId(200),
         state: holdfast_meta::CollectionState::Active,
         truncated: Timestamp::ZERO,

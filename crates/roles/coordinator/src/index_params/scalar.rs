@@ -54,7 +54,7 @@ pub(super) fn resolve(
         FMINDEX => ngram::kind_for_fm(field, params)?,
         // An inverted index answers everything that sorted values and bitmaps do.
         _ if is_json => IndexKind::Inverted,
-        _ => kind(field, index_type)?,
+        _ => kind(field, schema, index_type)?,
     };
     let path = is_json.then(|| json::path(field, schema, index_type, params));
     let (json_path, suffix) = path.transpose()?.unzip();
@@ -67,7 +67,11 @@ pub(super) fn resolve(
     })
 }
 
-fn kind(field: &FieldSchema, index_type: &str) -> Result<IndexKind, Failure> {
+fn kind(
+    field: &FieldSchema,
+    schema: &CollectionSchema,
+    index_type: &str,
+) -> Result<IndexKind, Failure> {
     let data_type = &field.data_type;
     let refuse = |why: &str| Err(Failure::invalid(why));
     let is_time = *data_type == DataType::Timestamptz;
@@ -86,7 +90,9 @@ fn kind(field: &FieldSchema, index_type: &str) -> Result<IndexKind, Failure> {
         }
         "INVERTED" => Ok(IndexKind::Inverted),
         "BITMAP" => {
-            if field.is_primary {
+            if field.is_primary
+                || (schema.has_namespaces() && field.id == schema.client_primary().id)
+            {
                 return refuse("create bitmap index on primary key not supported");
             }
             if data_type.element_or_self().is_floating() || is_time_or_shape {

@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, HashSet};
 use holdfast_node_api::worker::CompactionJob;
 use holdfast_segment::SegmentSize;
 use holdfast_storage::{Manifest, SegmentEntry, store::OBJECT_BYTES_MAX};
-use holdfast_types::{FieldId, FileRole, PartitionId, SegmentId};
+use holdfast_types::{FieldId, FileRole, SegmentId};
 
-use super::{Limits, Mode, SOURCES_MAX, fraction, is_unfinished, live_bytes};
+use super::{Limits, Mode, SOURCES_MAX, fraction, is_unfinished, live_bytes, sectors};
 use crate::Options;
 
 /// A segment whose [`size`] is at least this counts as full.
@@ -55,11 +55,18 @@ pub(crate) fn plan(
     busy: &HashSet<SegmentId>,
 ) -> Vec<CompactionJob> {
     let is_forced = mode == Mode::Forced;
-    let mut partitions: BTreeMap<PartitionId, BTreeMap<SegmentId, Group<'_>>> = BTreeMap::new();
+    let mut partitions: BTreeMap<_, BTreeMap<SegmentId, Group<'_>>> = BTreeMap::new();
     for entry in &manifest.segments {
         let counts = is_forced || entry.clustering_run.is_some() || is_full(entry, options, limits);
-        if counts && !entry.is_mixed() && entry.live_rows() > 0 && !busy.contains(&entry.id) {
-            let runs = partitions.entry(entry.partition).or_default();
+        if counts
+            && !sectors::is_placed(entry, limits)
+            && !entry.is_mixed()
+            && entry.live_rows() > 0
+            && !busy.contains(&entry.id)
+        {
+            let runs = partitions
+                .entry((entry.partition, sectors::owner(entry, options, limits)))
+                .or_default();
             let run = runs.entry(entry.clustering_run.unwrap_or(entry.id));
             let run = run.or_default();
             run.segments.push(entry);
@@ -107,6 +114,7 @@ pub(crate) fn plan(
                     expired_before: limits.expired_before,
                     parts,
                     retires_sources: limits.is_churning,
+                    division: None,
                 });
             }
         }
@@ -128,7 +136,7 @@ pub(super) fn size(entry: &SegmentEntry, options: &Options, limits: Limits) -> f
 impl Goal {
     /// The size of a segment, as a fraction of the largest merge. Dead rows count, because they may
     /// have to be kept.
-    fn fill(&self, entry: &SegmentEntry, options: &Options, mode: Mode) -> f64 {
+    pub(super) fn fill(&self, entry: &SegmentEntry, options: &Options, mode: Mode) -> f64 {
         let fill = match self {
             Self::OneSegment { size_max, dense } => {
                 let is_dense = |role| matches!(role, FileRole::Vector(id) if dense.contains(&id));

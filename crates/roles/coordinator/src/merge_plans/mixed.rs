@@ -145,6 +145,7 @@ pub(crate) fn plan(
             expired_before: limits.expired_before,
             parts: (size.ceil() as u32).max(2),
             retires_sources: limits.is_churning,
+            division: None,
         });
     }
     jobs

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use holdfast_stream_node::FreshRows;
+use holdfast_types::PartitionId;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use super::*;

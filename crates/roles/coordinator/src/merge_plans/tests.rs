@@ -1,8 +1,7 @@
 //! Which segments are merged, computed from constructed manifests.
 
-use holdfast_storage::DeleteLogEntry;
-use holdfast_storage::paths;
-use holdfast_types::{Epoch, Lsn};
+use holdfast_storage::{DeleteLogEntry, paths};
+use holdfast_types::{Epoch, Lsn, PartitionId};
 
 use super::*;
 use crate::tests::fixtures::{SHARD, VEC, manifest, segment};
@@ -30,6 +29,10 @@ fn options() -> Options {
 
 /// No row expires, and all dead rows may be dropped.
 pub(super) const LATE: Limits = Limits {
+    placement: sectors::Placement {
+        by_namespace: false,
+        by_vector: false,
+    },
     drop_deleted_before: Timestamp::MAX,
     expired_before: None,
     has_default_expired: false,

@@ -5,12 +5,14 @@
 //! are or when they are read, and change no answer. They are stored and shown. Unknown keys belong
 //! to the client.
 
-use holdfast_meta::keyring::{CIPHER_ENABLED, CIPHER_KEY};
-use holdfast_meta::limits::{DENY_DDL, Denial, Limit, PARTITION_QUOTA};
-use holdfast_meta::property::{
-    COLLECTIONS_MAX, DYNAMIC, HIGH_KEYS, ISOLATION, KEY_FLOOR, KEY_FLOOR_MAX, LARGE_TOP_K,
-    MISSING_KEYS_DIFFER, QUERY_MODE, RECALL, SKIP_LOAD, parse_high_keys, parse_key_floor,
-    parse_recall,
+use holdfast_meta::{
+    keyring::{CIPHER_ENABLED, CIPHER_KEY},
+    limits::{DENY_DDL, Denial, Limit, PARTITION_QUOTA},
+    property::{
+        COLLECTIONS_MAX, DIVIDE_BY_VECTOR, DYNAMIC, ERASE_AFTER, HIGH_KEYS, ISOLATION, KEY_FLOOR,
+        KEY_FLOOR_MAX, LARGE_TOP_K, MISSING_KEYS_DIFFER, QUERY_MODE, RECALL, SKIP_LOAD,
+        parse_erase_after, parse_high_keys, parse_key_floor, parse_recall,
+    },
 };
 use holdfast_restore::{WINDOW, parse_window};
 use holdfast_types::{Code, Failure, Zone};
@@ -18,7 +20,7 @@ use holdfast_types::{Code, Failure, Zone};
 use super::{
     AUTO_MERGE, COLLECTION_REPLICAS, COLLECTION_RESOURCE_GROUPS, CONSISTENCY, DATABASE_REPLICAS,
     DATABASE_RESOURCE_GROUPS, DESCRIPTION, INSERTED_KEYS, MMAP, TIMEZONE, TTL, TTL_FIELD, WARMUP,
-    check_bool, check_ttl, check_warmup, consistency, groups_of, replicas_of,
+    check_bool, check_ttl, check_warmup, consistency, groups_of, namespaces, replicas_of,
 };
 
 /// How Holdfast treats a property.
@@ -45,11 +47,13 @@ enum ValueKind {
     Consistency,
     KeyFloor,
     HighKeys,
+    NamespaceMode,
     Replicas,
     Groups,
     Window,
     QueryMode,
     Recall,
+    EraseAfter,
 }
 
 use Support::{Applied, Stored, Unsupported};
@@ -59,7 +63,6 @@ const SWITCH: Support = Applied(ValueKind::Bool);
 
 const ENCRYPTION: &str = "encryption of one collection instead of its database";
 const EXTERNAL: &str = "external collections";
-const NAMESPACES: &str = "namespaces";
 const POLICIES: &str = "row policies";
 const RESHARDING: &str = "changing the number of shards";
 
@@ -77,6 +80,8 @@ const COLLECTION: &[(&str, Support)] = &[
     (COLLECTION_REPLICAS, Applied(ValueKind::Replicas)),
     (COLLECTION_RESOURCE_GROUPS, Applied(ValueKind::Groups)),
     (WINDOW, Applied(ValueKind::Window)),
+    (ERASE_AFTER, Applied(ValueKind::EraseAfter)),
+    (DIVIDE_BY_VECTOR, SWITCH),
     (MMAP, Stored(ValueKind::Bool)),
     ("lazyload.enabled", Applied(ValueKind::Bool)),
     (WARMUP, Applied(ValueKind::Warmup)),
@@ -116,8 +121,8 @@ const COLLECTION: &[(&str, Support)] = &[
     ("collection.bulkLoadRate.min.mb", Stored(ValueKind::Limit)),
     ("collection.queryRate.min.qps", Stored(ValueKind::Limit)),
     ("collection.searchRate.min.vps", Stored(ValueKind::Limit)),
-    ("namespace.mode", Unsupported(NAMESPACES)),
-    ("namespace.sharding.enabled", Unsupported(NAMESPACES)),
+    (namespaces::MODE, Stored(ValueKind::NamespaceMode)),
+    (namespaces::SHARDING, SWITCH),
     ("rls.enabled", Unsupported(POLICIES)),
     ("rls.force", Unsupported(POLICIES)),
     (CIPHER_ENABLED, Unsupported(ENCRYPTION)),
@@ -185,6 +190,7 @@ impl ValueKind {
     fn check(self, key: &str, value: &str) -> Result<(), Failure> {
         match self {
             Self::Any => Ok(()),
+Self::NamespaceMode => namespaces::check_mode(value),
             Self::Bool => check_bool(key, value),
             Self::Count => match value.trim().parse::<usize>() {
                 Ok(_) => Ok(()),
@@ -204,9 +210,16 @@ impl ValueKind {
                     "invalid {key} value: {value}, expected: a number, or -1 for the default"
                 ))),
             },
-Self::Recall => parse_recall(value).map(drop).ok_or_else(|| {
-Failure::invalid(format!("invalid {key} value: {value}, expected: a number above 0, and at most 1"))
-}),
+            Self::Recall => parse_recall(value).map(drop).ok_or_else(|| {
+                Failure::invalid(format!(
+                    "invalid {key} value: {value}, expected: a number above 0, and at most 1"
+                ))
+            }),
+            Self::EraseAfter => parse_erase_after(value).map(drop).ok_or_else(|| {
+                Failure::invalid(format!(
+                    "invalid {key} value: {value}, expected: a duration from 1s to 100y, such as 12h or 30d"
+                ))
+            }),
             Self::Ttl => check_ttl(value),
             Self::Zone => Zone::named(value).map(drop),
             Self::Warmup => check_warmup(key, value),
@@ -277,6 +290,8 @@ mod tests {
     fn invalid_values_are_refused() {
         for (key, good, bad) in [
             (MMAP, "True", "yes"),
+            (ERASE_AFTER, "30d", "0s"),
+            (DIVIDE_BY_VECTOR, "true", "yes"),
             (ISOLATION, "false", "on"),
             (Limit::Insert.of_collection(), "0.5", "5 MB"),
             (PARTITION_QUOTA, "-1", "NaN"),

@@ -6,7 +6,8 @@ use holdfast_storage::{
 };
 use holdfast_types::{
     CollectionId, CollectionSchema, DataType, Epoch, FieldId, FieldSchema, FileRole, IndexId, Lsn,
-    ManifestVersion, PartitionId, Pk, SegmentId, ShardId, Timestamp, schema::FIRST_USER_FIELD,
+    ManifestVersion, PartitionId, Pk, Sector, SegmentId, ShardId, Timestamp,
+    schema::FIRST_USER_FIELD,
 };
 
 pub(crate) fn field(name: &str, data_type: DataType) -> FieldSchema {
@@ -77,6 +78,8 @@ pub(crate) fn segment(shard: ShardId, partition: PartitionId, id: i64) -> Segmen
         mixed: Vec::new(),
         created: Timestamp::from_unix_ms(3_000),
         retired_at: None,
+        sector: Sector::ROOT,
+        first_delete: None,
     }
 }
 

@@ -169,6 +169,10 @@ async fn each_worker_gets_a_merge() {
 async fn a_collection_that_is_planned_in_batches_gets_each_index_once() {
     let w = World::with(long_periods()).await;
     let meta = w.collection().await;
+    w.service
+        .alter_collection(&on("c"), &set("collection.divide_by_vector", "false"))
+        .await
+        .unwrap();
     let ids: Vec<i64> = (1..=520).collect();
     // All are too large for a merge, and only three have enough rows for an index.
     w.store_segments(meta.partitions[0].id, &ids, |s| {

@@ -6,8 +6,7 @@ use holdfast_meta::{
     CollectionMeta, NameOf, check_name, check_sought_name, collection_not_loaded,
     database_not_found,
     model::CONSISTENCY_MAX,
-    property::WINDOW,
-    property::{DYNAMIC, TIMEZONE},
+    property::{DYNAMIC, TIMEZONE, WINDOW},
 };
 use holdfast_node_api::coordinator::{CollectionName, CreateCollection, LoadState};
 use holdfast_proto::{
@@ -48,6 +47,8 @@ pub(crate) async fn create(
         schema::read_default_in(field, &zone)?;
     }
     let sent = schema::to_domain(&sent)?;
+    // The proxy checks the level, because the coordinator may be of an earlier release.
+    proxy.catalog.check_level_allows(&sent)?;
     let mut schema = sent.clone();
     let creating = async {
         for field in &mut schema.fields {

@@ -244,7 +244,7 @@ fn field_to_drop(
             let field = meta
                 .schema
                 .field_by_id(FieldId(id))
-                .filter(|f| !f.is_dynamic);
+                .filter(|f| !f.is_dynamic && !f.is_stored_key());
             let not_found = || Failure::invalid(format!("field not found with id: {id}"));
             field.map(|f| f.name.clone()).ok_or_else(not_found)
         }

@@ -99,8 +99,7 @@ fn keep_selection(proxy: &Proxy, load: &mut LoadRequest) -> Result<(), Failure> 
         load.keeps_fields = true;
         let kept = meta
             .schema
-            .fields
-            .iter()
+            .visible_fields()
             .filter(|f| loaded.fields.contains(&f.id));
         load.fields = kept.map(|f| f.name.clone()).collect();
     }

@@ -1,4 +1,4 @@
-//! Partitions: create, list, drop.
+//! Partitions: create, list, drop. In a collection with namespaces, the calls act on those.
 
 use holdfast_meta::{NameOf, PartitionMeta, check_name};
 use holdfast_node_api::coordinator::{CollectionName, LoadState};
@@ -9,7 +9,13 @@ use holdfast_proto::{
 use holdfast_types::Failure;
 
 use super::collection::only_loaded;
-use crate::{Proxy, resolve, session::Caller};
+use crate::{
+    Proxy,
+    namespaces::{Namespaces, as_partitions},
+    resolve,
+    session::Caller,
+    write::delete::delete_namespace,
+};
 
 /// Reports an invalid partition operation as `SchemaForbids` if the collection has a partition key.
 fn with_partition_key(proxy: &Proxy, name: &CollectionName, failure: Failure) -> Failure {
@@ -25,6 +31,10 @@ pub(crate) async fn create(
     request: milvus::CreatePartitionRequest,
 ) -> Result<Status, Failure> {
     let name = resolve::target(caller, &request.db_name, &request.collection_name)?;
+    if as_partitions::collection(proxy, &name, &request.partition_name).is_some() {
+        resolve::parse_namespace(&request.partition_name)?;
+        return Ok(status::ok());
+    }
     check_name(NameOf::Partition, &request.partition_name)?;
     let partition = &request.partition_name;
     let created = proxy.coordinator.create_partition(&name, partition).await;
@@ -39,6 +49,11 @@ pub(crate) async fn drop(
     request: milvus::DropPartitionRequest,
 ) -> Result<Status, Failure> {
     let name = resolve::target(caller, &request.db_name, &request.collection_name)?;
+    if let Some(meta) = as_partitions::collection(proxy, &name, &request.partition_name) {
+        let namespace = resolve::parse_namespace(&request.partition_name)?;
+        delete_namespace(proxy, &meta, &name.collection, namespace).await?;
+        return Ok(status::ok());
+    }
     check_name(NameOf::Partition, &request.partition_name)?;
     let dropped = proxy
         .coordinator
@@ -54,9 +69,16 @@ pub(crate) async fn has(
     caller: &Caller,
     request: milvus::HasPartitionRequest,
 ) -> Result<milvus::BoolResponse, Failure> {
-    check_name(NameOf::Partition, &request.partition_name)?;
-    let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
-    let value = meta.partition(&request.partition_name).is_some();
+    let name = resolve::target(caller, &request.db_name, &request.collection_name)?;
+    let value = if let Some(meta) = as_partitions::collection(proxy, &name, &request.partition_name)
+    {
+        let namespaces = Namespaces::of(proxy, meta, 0)?;
+        namespaces.has(&request.partition_name).await?
+    } else {
+        check_name(NameOf::Partition, &request.partition_name)?;
+        let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
+        meta.partition(&request.partition_name).is_some()
+    };
     Ok(milvus::BoolResponse {
         status: Some(status::ok()),
         value,
@@ -74,6 +96,9 @@ pub(crate) async fn show(
     let name = &request.collection_name;
     let id = request.collection_id;
     let meta = resolve::collection_or_id(proxy, caller, database, name, id)?;
+    if meta.schema.has_namespaces() {
+        return as_partitions::show(proxy, meta, request.partition_names, only_loaded).await;
+    }
     let found: Vec<&PartitionMeta> = if request.partition_names.is_empty() {
         meta.partitions.iter().collect()
     } else {

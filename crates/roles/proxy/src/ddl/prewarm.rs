@@ -13,7 +13,7 @@ use holdfast_proto::{
     milvus::milvus::{self, PrewarmTaskState},
     status,
 };
-use holdfast_types::{Code, CollectionId, Failure, FieldId, Timestamp};
+use holdfast_types::{Code, CollectionId, Failure, FieldId, Namespace, Timestamp};
 
 use crate::{Proxy, resolve, session::Caller};
 
@@ -30,12 +30,19 @@ struct Task {
     until_ms: u64,
     /// The fields to load; empty for all.
     fields: Vec<FieldId>,
+    /// The only namespace whose rows are loaded.
+    namespace: Option<Namespace>,
 }
 
 impl Task {
     fn parse(id: &str) -> Option<Self> {
+        let (id, namespace) = match id.split_once('/') {
+            Some((id, name)) => (id, Some(Namespace::new(name).ok()?)),
+            None => (id, None),
+        };
         let mut parts = id.split('-');
         Some(Self {
+            namespace,
             collection: CollectionId(parts.next()?.parse().ok()?),
             until_ms: parts.next()?.parse().ok()?,
             fields: parts
@@ -47,7 +54,9 @@ impl Task {
     async fn request(&self, proxy: &Proxy) -> Result<LoadProgress, Failure> {
         let until = Timestamp::from_unix_ms(self.until_ms);
         let queries = &proxy.queries;
-        queries.prewarm(self.collection, &self.fields, until).await
+        queries
+            .prewarm(self.collection, &self.fields, until, self.namespace.clone())
+            .await
     }
 }
 
@@ -55,7 +64,10 @@ impl fmt::Display for Task {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{}", self.collection.0, self.until_ms)?;
         let mut fields = self.fields.iter();
-        fields.try_for_each(|field| write!(f, "-{}", field.0))
+        fields.try_for_each(|field| write!(f, "-{}", field.0))?;
+        self.namespace
+            .iter()
+            .try_for_each(|namespace| write!(f, "/{namespace}"))
     }
 }
 
@@ -67,10 +79,7 @@ pub(crate) async fn start(
     request: milvus::PrewarmRequest,
 ) -> Result<milvus::PrewarmResponse, Failure> {
     // `priority` and `load_params` order loads among each other, and all start at once.
-    if request.namespace.as_ref().is_some_and(|n| !n.is_empty()) {
-        let problem = "namespace: namespaces: not built in this version of Holdfast";
-        return Err(Failure::new(Code::Unsupported, problem));
-    }
+
     let ttl_seconds = match u64::try_from(request.ttl_seconds) {
         Ok(0) => TTL_SECONDS_DEFAULT,
         Ok(seconds) if seconds <= TTL_SECONDS_MAX => seconds,
@@ -86,6 +95,7 @@ pub(crate) async fn start(
     let groups = &request.resource_groups;
     let load = super::load::load(name, Vec::new(), request.load_fields, replicas, groups)?;
     let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
+    let namespace = resolve::named_namespace(&meta, &request.namespace, [])?;
     let mut fields = Vec::new();
     for name in &load.fields {
         match meta.schema.struct_named(name) {
@@ -105,12 +115,13 @@ pub(crate) async fn start(
         collection: meta.id,
         until_ms: proxy.clock.unix_ms() + ttl_seconds * 1_000,
         fields,
+        namespace,
     };
     task.request(proxy).await?;
     Ok(milvus::PrewarmResponse {
         status: Some(status::ok()),
         task_id: task.to_string(),
-        namespace: None,
+        namespace: request.namespace,
     })
 }
 
@@ -184,6 +195,7 @@ mod tests {
             collection: CollectionId(7),
             until_ms: 1_000,
             fields: vec![FieldId(100), FieldId(103)],
+            namespace: Some(Namespace::new("eu/acme-1").unwrap()),
         };
         assert_eq!(Task::parse(&task.to_string()), Some(task));
         for bad in ["", "7", "7-", "7-soon", "7-1-", "-7-1", "7-1--100"] {

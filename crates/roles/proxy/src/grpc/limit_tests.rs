@@ -203,5 +203,5 @@ async fn a_full_database_takes_only_deletes_and_outlasts_an_outage() {
 #[test]
 fn calls_are_denied_by_names_that_exist() {
     let denied = crate::BUILT.iter().filter(|c| !denial_of(c).is_empty());
-    assert_eq!(denied.count(), 24);
+    assert_eq!(denied.count(), 26);
 }

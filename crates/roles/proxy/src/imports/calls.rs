@@ -24,10 +24,16 @@ use crate::{
 pub(crate) async fn start(
     proxy: &Proxy,
     caller: &Caller,
-    request: milvus::ImportRequest,
+    mut request: milvus::ImportRequest,
 ) -> Result<milvus::ImportResponse, Failure> {
     let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
     RowRouter::of(&meta, &request.partition_name)?;
+    let options = Options::read(&request.options)?;
+    let namespace = resolve::named_namespace(&meta, &options.namespace, [&request.partition_name])?;
+    // The job keeps its namespace in the place of a partition.
+    if let Some(namespace) = namespace {
+        namespace.name().clone_into(&mut request.partition_name);
+    }
     let key = caller.idempotency_key()?;
     let has_key = |job: &Job| {
         import_of(&job.work)
@@ -47,7 +53,6 @@ pub(crate) async fn start(
     if !request.clustering_info.is_empty() {
         return Err(unsupported("clustering_info"));
     }
-    let options = Options::read(&request.options)?;
     let limits = proxy.files.options();
     if !(1..=limits.files_max).contains(&request.files.len()) {
         return Err(Failure::invalid(format!(

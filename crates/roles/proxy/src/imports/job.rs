@@ -17,10 +17,9 @@ use holdfast_node_api::{
 use holdfast_row_files::{Selection, groups};
 use holdfast_types::Failure;
 
-use super::ReserveSpace;
 use super::{
-    asks_model, chunk, open, pieces::changed, plan::Sizes, rows::collection, tasks::lost,
-    workers::Workers,
+    ReserveSpace, asks_model, chunk, open, pieces::changed, plan::Sizes, rows::collection,
+    tasks::lost, workers::Workers,
 };
 use crate::Proxy;
 
@@ -217,7 +216,7 @@ impl<'j> Importing<'j> {
     /// written, so that a row has the same key if it is written again.
     async fn take_keys(&mut self) -> Result<(), Failure> {
         let meta = collection(self.proxy, self.import.collection.0)?;
-        if !meta.schema.primary().auto_id {
+        if !meta.schema.client_primary().auto_id {
             return Ok(());
         }
         let mut rows = self.import.rows_total();

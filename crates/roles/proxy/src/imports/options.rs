@@ -17,6 +17,8 @@ const NULL_KEY_BYTES_MAX: usize = 256;
 pub(super) struct Options {
     pub(super) csv: CsvOptions,
     pub(super) timeout_ms: Option<u64>,
+    /// The namespace of all rows.
+    pub(super) namespace: Option<String>,
 }
 
 impl Options {
@@ -41,6 +43,7 @@ impl Options {
                     return Err(params.invalid(key, problem));
                 }
                 "nullkey" => value.clone_into(&mut read.csv.null_key),
+                "namespace" => read.namespace = Some(value.to_owned()),
                 "timeout" => {
                     let time = humantime_serde::re::humantime::parse_duration(value);
                     let time = time.map_err(|problem| params.invalid(key, problem))?;

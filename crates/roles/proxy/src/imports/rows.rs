@@ -10,7 +10,7 @@ use holdfast_runtime::Backoff;
 use holdfast_types::{CollectionId, Failure};
 
 use crate::{
-    Proxy,
+    Proxy, resolve,
     write::{
         embedding::Paid,
         insert::{Effort, NewRows, Ready, generates_keys, prepare},
@@ -53,7 +53,7 @@ impl Rows {
         let meta = collection(proxy, task.collection)?;
         self.prepare(proxy, &meta, task, None).await?;
         let is_generated = generates_keys(&meta, &self.piece.columns)?;
-        Ok(meta.schema.primary().auto_id && !is_generated)
+        Ok(meta.schema.client_primary().auto_id && !is_generated)
     }
 
     /// Writes the rows, waiting and retrying while writes are throttled.
@@ -95,7 +95,7 @@ impl Rows {
     ) -> Result<Ready, Failure> {
         let router = RowRouter::of(meta, &task.partition)?;
         let rows = self.first..self.first + u64::from(self.piece.rows);
-        let keys = meta.schema.primary().auto_id.then(|| {
+        let keys = meta.schema.client_primary().auto_id.then(|| {
             let keys = rows.map(|row| key_of(&task.keys, row));
             generated_keys(meta, keys)
         });
@@ -104,6 +104,7 @@ impl Rows {
             rows: self.piece.rows,
             generated_keys: keys,
             is_import: true,
+            namespace: resolve::named_namespace(meta, [], [&task.partition])?,
             effort: paid.map_or(Effort::Check, |paid| Effort::Import(Arc::clone(paid))),
         };
         let ready = prepare(proxy, meta, router, new).await;

@@ -7,7 +7,11 @@ use holdfast_node_api::{read::Guarantee, stream_node::count_shards};
 use holdfast_segment::QuerySpec;
 use holdfast_types::{Code, Failure, PartitionId};
 
-use crate::{Proxy, read::view::with_view, resolve};
+use crate::{
+    Proxy,
+    read::view::{Scope, with_view},
+    resolve,
+};
 
 impl Proxy {
     /// Counts the live rows of a collection or partition. The shard owners often know the count. If
@@ -37,7 +41,11 @@ impl Proxy {
         if !can_query {
             return Ok(None);
         }
-        let partitions = partition.map(|id| Arc::<[PartitionId]>::from([id]));
+        let scope = if meta.schema.has_namespaces() {
+            Scope::AllNamespaces
+        } else {
+            Scope::from(partition.map(|id| Arc::<[PartitionId]>::from([id])))
+        };
         let spec = |at| QuerySpec {
             filter: None,
             keys: None,
@@ -46,9 +54,13 @@ impl Proxy {
             after: None,
             at,
             ttl_before,
+            one_per_namespace: false,
         };
-        let rows = with_view!(self, meta, partitions, Guarantee::Strong, |view| view
-            .count(self, spec(view.ts), false))?;
+        let rows = with_view!(self, meta, scope, Guarantee::Strong, |view| view.count(
+            self,
+            spec(view.ts),
+            false
+        ))?;
         Ok(Some(rows))
     }
 }

@@ -9,7 +9,12 @@ use holdfast_proto::{
 };
 use holdfast_types::Failure;
 
-use crate::{Proxy, resolve, session::Caller};
+use crate::{
+    Proxy,
+    namespaces::{Namespaces, as_partitions},
+    resolve,
+    session::Caller,
+};
 
 /// Number of rows of a collection.
 pub(crate) async fn collection(
@@ -25,18 +30,26 @@ pub(crate) async fn collection(
     })
 }
 
-/// Number of rows of a partition.
+/// Number of rows of a partition, or of the namespace of that name.
 pub(crate) async fn partition(
     proxy: &Proxy,
     caller: &Caller,
     request: milvus::GetPartitionStatisticsRequest,
 ) -> Result<milvus::GetPartitionStatisticsResponse, Failure> {
     let name = resolve::target(caller, &request.db_name, &request.collection_name)?;
-    check_name(NameOf::Partition, &request.partition_name)?;
-    let statistics = proxy
-        .coordinator
-        .statistics(&name, Some(&request.partition_name))
-        .await?;
+    let statistics =
+        if let Some(meta) = as_partitions::collection(proxy, &name, &request.partition_name) {
+            let namespaces = Namespaces::of(proxy, meta, 0)?;
+            Statistics {
+                rows: namespaces.rows(&request.partition_name).await?,
+            }
+        } else {
+            check_name(NameOf::Partition, &request.partition_name)?;
+            proxy
+                .coordinator
+                .statistics(&name, Some(&request.partition_name))
+                .await?
+        };
     Ok(milvus::GetPartitionStatisticsResponse {
         status: Some(status::ok()),
         stats: stats(statistics),

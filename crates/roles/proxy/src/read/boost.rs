@@ -341,7 +341,7 @@ impl Boost {
             Some(text) => {
                 let random: RandomScore =
                     serde_json::from_str(text).map_err(|e| params.invalid("random_score", e))?;
-                let key = &meta.schema.primary().name;
+                let key = &meta.schema.client_primary().name;
                 if random.field.is_some_and(|field| field != *key) {
                     return Err(unsupported(&format!(
                         "function_score.random_score.field: a field other than the primary key {key}"
@@ -394,9 +394,10 @@ async fn passing_keys(
         after: None,
         at: view.ts,
         ttl_before: resolve::expired_before(proxy, &view.meta),
+        one_per_namespace: false,
     };
     let rows = view.query(proxy, spec, false).await?.batch;
-    let primary = view.meta.schema.primary().id;
+    let primary = view.meta.schema.client_primary().id;
     let passing = move || {
         let found = columns::column(&rows, primary);
         let found = found.and_then(|column| PkList::from_array(&**column))?;

@@ -95,7 +95,7 @@ fn cursor(params: &Params, schema: &CollectionSchema) -> Result<Option<(Pk, i64)
         let problem = "value for query iterator last element offset is invalid, expected a non-negative integer";
         params.invalid(LAST_OFFSET, problem)
     })?;
-    let key = if schema.primary().data_type == DataType::Int64 {
+    let key = if schema.client_primary().data_type == DataType::Int64 {
         Pk::Int(key.parse().map_err(|_| {
             let problem =
                 "value for query iterator last primary key is invalid, expected an integer";
@@ -194,7 +194,7 @@ impl ElementQuery {
     ) -> Result<Vec<Vec<i64>>, Failure> {
         let mut offsets = passing_offsets(&self.condition, rows, schema)?;
         if let Some((last_key, last_offset)) = &self.cursor {
-            let keys = columns::column(rows, schema.primary().id)
+            let keys = columns::column(rows, schema.client_primary().id)
                 .and_then(|keys| PkList::from_array(keys))
                 .ok_or_else(|| Failure::internal("rows without their primary key"))?;
             if let Some(row) = keys.iter().position(|key| key == *last_key) {

@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_meta::CollectionMeta;
-use holdfast_meta::limits::Limit;
+use holdfast_meta::{CollectionMeta, limits::Limit};
 use holdfast_node_api::read::HitLists;
 use holdfast_proto::{
     kv::{self, Params},
@@ -14,7 +13,7 @@ use holdfast_ranking::{
     rank::{Ranked, Ranker},
 };
 use holdfast_segment::Hit;
-use holdfast_types::{Failure, Metric, Zone, limits::MAX_HYBRID_REQUESTS};
+use holdfast_types::{Failure, Metric, Namespace, Zone, limits::MAX_HYBRID_REQUESTS};
 
 use crate::{
     Proxy,
@@ -36,7 +35,7 @@ use crate::{
     reply::Reply,
     resolve,
     session::Caller,
-    write::request::check_row_scope,
+    write::request::check_no_principal,
 };
 
 const NO_ORDER: &str = "order_by is not supported for hybrid search: its ranker orders the hits";
@@ -63,9 +62,10 @@ async fn hybrid_search_once(
     meta: Arc<CollectionMeta>,
     travel_timestamp: u64,
 ) -> Result<Reply<milvus::SearchResults>, Failure> {
+    let namespace = namespace_of(&meta, &request)?;
     let partitions = resolve::partitions(&meta, &request.partition_names)?;
     let output = Output::resolve(&meta, &request.output_fields)?;
-    check_row_scope(request.namespace.as_deref(), &request.rls_principal)?;
+    check_no_principal(&request.rls_principal)?;
     if !request.function_chains.is_empty() {
         return Err(Failure::new(
             holdfast_types::Code::Unsupported,
@@ -123,7 +123,7 @@ async fn hybrid_search_once(
         }
     }
     vector_arrays::plan_hybrid(&mut searches, &meta.schema)?;
-    let scope = Scope::of(&meta, partitions, travel_timestamp)?;
+    let scope = Scope::of(&meta, namespace, partitions, travel_timestamp)?;
     let requested = ConsistencyRequest {
         consistency_level: request.consistency_level,
         use_default_consistency: request.use_default_consistency,
@@ -148,6 +148,23 @@ async fn hybrid_search_once(
     let results = with_view!(proxy, &meta, scope, guarantee, |view| hybrid
         .run(proxy, view))?;
     Ok(results.into_reply(request.collection_name, 0))
+}
+
+/// The namespace of a hybrid search, which its single searches may name too.
+fn namespace_of(
+    meta: &CollectionMeta,
+    request: &milvus::HybridSearchRequest,
+) -> Result<Option<Namespace>, Failure> {
+    let namespaces = request
+        .requests
+        .iter()
+        .filter_map(|it| it.namespace.as_ref());
+    let partitions = request.requests.iter().flat_map(|it| &it.partition_names);
+    resolve::namespace(
+        meta,
+        namespaces.chain(&request.namespace),
+        partitions.chain(&request.partition_names),
+    )
 }
 
 /// A parsed hybrid search.

@@ -254,9 +254,10 @@ async fn vectors_of(
         after: None,
         at: view.ts,
         ttl_before: resolve::expired_before(proxy, &view.meta),
+        one_per_namespace: false,
     };
     let rows = view.query(proxy, spec, false).await?.batch;
-    let primary = view.meta.schema.primary().id;
+    let primary = view.meta.schema.client_primary().id;
     let found = columns::column(&rows, primary)
         .and_then(|c| PkList::from_array(c))
         .ok_or_else(|| Failure::internal("rows without their primary key"))?;

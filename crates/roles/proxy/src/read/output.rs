@@ -41,7 +41,7 @@ impl Output {
         for name in wanted {
             let name = name.trim();
             if name == "*" {
-                let readable = schema.fields.iter();
+                let readable = schema.visible_fields();
                 for field in readable.filter(|f| schema.bm25_of(f.id).is_none()) {
                     output.add(field.id, field.top_name(), &mut seen);
                 }
@@ -88,7 +88,7 @@ impl Output {
 
     /// Adds the primary key, which every query returns.
     pub(crate) fn with_primary(mut self, schema: &CollectionSchema) -> Self {
-        let primary = schema.primary();
+        let primary = schema.client_primary();
         if !self.fields.contains(&primary.id) {
             self.fields.insert(0, primary.id);
             self.names.insert(0, primary.name.clone());

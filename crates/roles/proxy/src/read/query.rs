@@ -4,8 +4,7 @@ use std::{borrow::Cow, sync::Arc};
 
 use arrow_array::{ArrayRef, Int64Array};
 use holdfast_expr::Predicate;
-use holdfast_meta::CollectionMeta;
-use holdfast_meta::limits::Limit;
+use holdfast_meta::{CollectionMeta, limits::Limit};
 use holdfast_proto::{
     field_data,
     kv::Params,
@@ -36,7 +35,7 @@ use crate::{
     reply::Reply,
     resolve,
     session::Caller,
-    write::request::check_row_scope,
+    write::request::check_no_principal,
 };
 
 /// At this size and above, rows are encoded before more are read.
@@ -100,8 +99,9 @@ async fn query_once(
     travel_timestamp: u64,
 ) -> Result<Reply<milvus::QueryResults>, Failure> {
     proxy.admission.limiter.admit_read(&meta, Limit::Query, 1)?;
+    let namespace = resolve::namespace(&meta, &request.namespace, &request.partition_names)?;
     let partitions = resolve::partitions(&meta, &request.partition_names)?;
-    check_row_scope(request.namespace.as_deref(), &request.rls_principal)?;
+    check_no_principal(&request.rls_principal)?;
     let params = Params::first_wins("query_params", &request.query_params)?;
     check_collection(&meta, &params)?;
     if params.text("group_by_field").is_some_and(|t| !t.is_empty()) {
@@ -113,6 +113,7 @@ async fn query_once(
     let templates = request.expr_template_values;
     let times = super::times::format(&meta, &params)?;
     let filter = filter::parse(&request.expr, templates, &meta, &times.zone, &mut memory)?;
+    super::stored_keys::reserve(&meta, namespace.as_ref(), filter.as_deref(), &mut memory)?;
     let names = &request.output_fields;
     let wanted = match Aggregation::of(&meta.schema, &params, names, &times)? {
         // Segments count their rows without reading any.
@@ -137,7 +138,7 @@ async fn query_once(
         elements: ElementQuery::of(filter.as_deref(), &params, &meta.schema)?,
         ..plan(&meta, &params, filter, &request.expr, aggregates)?
     };
-    let scope = Scope::of(&meta, partitions, travel_timestamp)?;
+    let scope = Scope::of(&meta, namespace, partitions, travel_timestamp)?;
     let requested = ConsistencyRequest {
         consistency_level: request.consistency_level,
         use_default_consistency: request.use_default_consistency,
@@ -191,7 +192,7 @@ impl QueryPlan {
         fields: Vec<FieldId>,
         limit: Option<usize>,
     ) -> QuerySpec {
-        let primary = view.meta.schema.primary().id;
+        let primary = view.meta.schema.client_primary().id;
         QuerySpec {
             keys: self.filter.as_ref().and_then(|f| f.required_keys(primary)),
             filter: self.filter.clone(),
@@ -200,6 +201,7 @@ impl QueryPlan {
             after: None,
             at: view.ts,
             ttl_before: resolve::expired_before(proxy, &view.meta),
+            one_per_namespace: false,
         }
     }
 }
@@ -371,7 +373,7 @@ pub(super) fn results(
         fields_data,
         output_fields,
         session_ts: if plan.is_iterator { view.ts.0 } else { 0 },
-        primary_field_name: view.meta.schema.primary().name.clone(),
+        primary_field_name: view.meta.schema.client_primary().name.clone(),
         ..Default::default()
     }
 }

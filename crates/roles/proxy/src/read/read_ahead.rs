@@ -15,7 +15,7 @@ use holdfast_expr::{FieldAccess, InList, Operand, Predicate};
 use holdfast_index::QueryVector;
 use holdfast_node_api::read::HitLists;
 use holdfast_segment::{Hit, SearchParams};
-use holdfast_types::{Failure, Pk, Value};
+use holdfast_types::{Failure, Namespace, Pk, Value};
 use parking_lot::Mutex;
 
 use super::{
@@ -41,6 +41,7 @@ pub(crate) struct ReadAhead(Mutex<VecDeque<Entry>>);
 pub(super) struct IteratorKey {
     /// A hash of collection, timestamp, partitions, field, metric and filter.
     rows: u64,
+    namespace: Option<Namespace>,
     query: Arc<[QueryVector]>,
     params: SearchParams,
 }
@@ -83,6 +84,7 @@ impl IteratorKey {
         }
         Some(Self {
             rows: rows.finish(),
+            namespace: view.read.namespace.clone(),
             query: Arc::clone(query),
             params: plan.params,
         })
@@ -133,7 +135,7 @@ pub(super) async fn hits(
         .keys_after(&key, search.plan.within.from, wanted)
     {
         let has_key = Predicate::In {
-            operand: Operand::Column(FieldAccess::column(view.meta.schema.primary())),
+            operand: Operand::Column(FieldAccess::column(view.meta.schema.client_primary())),
             values: InList::new(keys),
         };
         let mut by_keys = search.clone();

@@ -171,7 +171,7 @@ pub(crate) async fn collect(
     output: &Output,
     scores: Vec<f32>,
 ) -> Result<Results, Failure> {
-    let primary = view.meta.schema.primary();
+    let primary = view.meta.schema.client_primary();
     let rows: Vec<RowRef> = found.iter().flatten().map(|h| h.row).collect();
     let keys: PkList = found.iter().flatten().map(|h| h.pk.clone()).collect();
     let count = |n: usize| i64::try_from(n).unwrap_or(i64::MAX);

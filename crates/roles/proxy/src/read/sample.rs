@@ -38,7 +38,7 @@ pub(super) async fn with_exact_size(
     };
     let spec_with = |share| QuerySpec {
         filter: with_share(share),
-        fields: vec![view.meta.schema.primary().id],
+        fields: vec![view.meta.schema.client_primary().id],
         limit: None,
         ..spec.clone()
     };

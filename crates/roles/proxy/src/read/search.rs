@@ -4,8 +4,7 @@ use std::{ops::Bound, sync::Arc};
 
 use holdfast_expr::Predicate;
 use holdfast_index::{DistanceRange, QueryVector};
-use holdfast_meta::CollectionMeta;
-use holdfast_meta::limits::Limit;
+use holdfast_meta::{CollectionMeta, limits::Limit};
 use holdfast_node_api::read::HitLists;
 use holdfast_proto::{
     ids,
@@ -51,7 +50,7 @@ use crate::{
     reply::Reply,
     resolve,
     session::Caller,
-    write::{self, embedding, request::check_row_scope},
+    write::{self, embedding, request::check_no_principal},
 };
 
 /// A parsed search request.
@@ -135,6 +134,7 @@ async fn search_once(
     meta: Arc<CollectionMeta>,
     travel_timestamp: u64,
 ) -> Result<Reply<milvus::SearchResults>, Failure> {
+    let namespace = resolve::namespace(&meta, &request.namespace, &request.partition_names)?;
     let partitions = resolve::partitions(&meta, &request.partition_names)?;
     let times = super::times::format_of_search(&meta, &request.search_params)?;
     let output = Output::resolve(&meta, &request.output_fields)?.with_times(times);
@@ -157,7 +157,7 @@ async fn search_once(
         is_iterator: search.plan.is_iterator,
         ..requested
     };
-    let scope = Scope::of(&meta, partitions, travel_timestamp)?;
+    let scope = Scope::of(&meta, namespace, partitions, travel_timestamp)?;
     let _memory = match search.input {
         Input::Texts(_) => Box::pin(search.embed_texts(proxy, &meta)).await?,
         Input::Vectors(_) | Input::Keys(_) => None,
@@ -181,7 +181,7 @@ pub(crate) fn parse(
     mut request: milvus::SearchRequest,
     memory: &mut ReadMemory,
 ) -> Result<Search, Failure> {
-    check_row_scope(request.namespace.as_deref(), &request.rls_principal)?;
+    check_no_principal(&request.rls_principal)?;
     if !request.sub_reqs.is_empty() {
         return Err(Failure::invalid(
             "sub_reqs: several searches are sent as a HybridSearch",
@@ -226,9 +226,10 @@ pub(crate) fn parse(
                 }),
             }
         }
-        Some(SearchInput::Ids(keys)) => {
-            Input::Keys(distinct(ids::to_domain(keys, meta.schema.primary())?)?)
-        }
+        Some(SearchInput::Ids(keys)) => Input::Keys(distinct(ids::to_domain(
+            keys,
+            meta.schema.client_primary(),
+        )?)?),
         None => {
             return Err(Failure::invalid(
                 "placeholder_group: there is nothing to search for",

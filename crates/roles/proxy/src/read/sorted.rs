@@ -40,7 +40,7 @@ pub(super) fn keys(
         return Ok(None);
     }
     keys.push(SortKey {
-        field: schema.primary().id,
+        field: schema.client_primary().id,
         direction: Direction::ASCENDING,
     });
     Ok(Some(keys.into()))

@@ -4,7 +4,7 @@
 //! its frequency in the query. N is the number of rows and n the number of those that have the
 //! term. Both count the rows of the whole collection that are visible at the timestamp of the read,
 //! in all shards. So a score does not depend on which node answers, on where a row is stored, or on
-//! the filter.
+//! the filter. In a collection with namespaces, only the rows of the namespace count.
 
 use std::{collections::BTreeMap, sync::Arc};
 

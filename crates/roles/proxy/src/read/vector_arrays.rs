@@ -193,5 +193,5 @@ fn check_input(search: &Search) -> Result<(), Failure> {
 
 fn is_by_key(group_by: &GroupBy, schema: &CollectionSchema) -> bool {
     let mut fields = group_by.accesses();
-    fields.all(|access| access.field == schema.primary().id)
+    fields.all(|access| access.field == schema.client_primary().id)
 }

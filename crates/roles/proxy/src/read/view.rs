@@ -18,7 +18,7 @@ use holdfast_segment::{
     AggregateSpec, QuerySpec, RowRef, Rows, SearchSpec, SortKey, TermSpec, merge_hit_lists,
     merge_rows,
 };
-use holdfast_types::{Code, Failure, FieldId, ManifestVersion, PartitionId, Timestamp};
+use holdfast_types::{Code, Failure, FieldId, ManifestVersion, Namespace, PartitionId, Timestamp};
 use tracing::Instrument;
 
 use crate::{
@@ -39,7 +39,7 @@ pub(crate) struct View {
     pub(super) prefetch: Option<Arc<Prefetch>>,
 }
 
-/// The partitions that a read covers.
+/// The rows that a read covers. A collection with namespaces takes only the last two scopes.
 #[derive(Clone, Debug)]
 pub(crate) enum Scope {
     /// All partitions, loaded or not.
@@ -48,6 +48,10 @@ pub(crate) enum Scope {
     Loaded,
     /// These partitions.
     In(Arc<[PartitionId]>),
+    /// One namespace. The view takes and returns the client's keys.
+    Namespace(Namespace),
+    /// All namespaces, to list them or to count their rows. The view has stored keys.
+    AllNamespaces,
 }
 
 impl From<Option<Arc<[PartitionId]>>> for Scope {
@@ -57,15 +61,20 @@ impl From<Option<Arc<[PartitionId]>>> for Scope {
 }
 
 impl Scope {
-    /// The scope of a request that names these partitions, or none.
+    /// The scope of a request that names a namespace, these partitions, or neither.
     ///
     /// # Errors
     /// The collection, or one of the partitions, is not loaded.
     pub(crate) fn of(
         meta: &CollectionMeta,
+        namespace: Option<Namespace>,
         partitions: Option<Arc<[PartitionId]>>,
         travel_timestamp: u64,
     ) -> Result<Self, Failure> {
+        if let Some(namespace) = namespace {
+            loaded(meta, None)?;
+            return Ok(Self::Namespace(namespace));
+        }
         let has_all = meta
             .load
             .as_ref()
@@ -78,6 +87,17 @@ impl Scope {
         })
     }
 
+    /// The only namespace to read. No read sees all namespaces unless its scope says so.
+    fn namespace(&self, meta: &CollectionMeta) -> Result<Option<Namespace>, Failure> {
+        match self {
+            Self::Namespace(namespace) => Ok(Some(namespace.clone())),
+            Self::Everywhere | Self::Loaded | Self::In(_) if meta.schema.has_namespaces() => {
+                Err(Failure::internal("a read is confined to no namespace"))
+            }
+            Self::Everywhere | Self::Loaded | Self::In(_) | Self::AllNamespaces => Ok(None),
+        }
+    }
+
     /// The partitions to read; `None` for all.
     fn partitions(
         self,
@@ -85,7 +105,7 @@ impl Scope {
         meta: &CollectionMeta,
     ) -> Result<Option<Arc<[PartitionId]>>, Failure> {
         match self {
-            Self::Everywhere => Ok(None),
+            Self::Everywhere | Self::Namespace(_) | Self::AllNamespaces => Ok(None),
             Self::In(partitions) => Ok(Some(partitions)),
             Self::Loaded => {
                 let snapshot = proxy.snapshot();
@@ -126,6 +146,11 @@ pub(crate) async fn choose(
     scope: Scope,
     guarantee: Guarantee,
 ) -> Result<View, Failure> {
+    let namespace = scope.namespace(meta)?;
+    let only_shard = namespace
+        .as_ref()
+        .and_then(|it| meta.shard_of_namespace(it));
+    let is_read = move |shard: u32| only_shard.is_none_or(|only| only == shard);
     if let Guarantee::Exactly(ts) = guarantee {
         Box::pin(protect(proxy, meta.id, ts)).await;
     }
@@ -157,11 +182,13 @@ pub(crate) async fn choose(
     .map_err(|f| f.within(format_args!("collection {}", meta.name)))?;
     let is_flushed = proxy.replicas.is_some()
         && std::iter::zip(&point.shards, &served)
+            .filter(|(shard, _)| is_read(shard.shard))
             .all(|(shard, version)| shard.flushed_in.is_some_and(|from| from <= *version));
     let shards = point
         .shards
         .iter()
         .zip(served)
+        .filter(|(p, _)| is_read(p.shard))
         .map(|(p, version)| ShardView {
             shard: p.shard,
             version,
@@ -178,6 +205,7 @@ pub(crate) async fn choose(
             shards,
             partitions,
             allows_standby: false,
+            namespace,
         },
     })
 }
@@ -278,6 +306,16 @@ impl View {
         spec: Arc<SearchSpec>,
         ignore_growing: bool,
     ) -> Result<HitLists, Failure> {
+        let found = self.search_nodes(proxy, spec, ignore_growing).await?;
+        self.hits_for_client(proxy, found).await
+    }
+
+    async fn search_nodes(
+        &self,
+        proxy: &Proxy,
+        spec: Arc<SearchSpec>,
+        ignore_growing: bool,
+    ) -> Result<HitLists, Failure> {
         let request = NodeSearch {
             view: self.narrowed(spec.filter.as_deref())?,
             segment_filter: SegmentFilter::default(),
@@ -334,13 +372,21 @@ impl View {
         ignore_growing: bool,
         bytes_max: Option<u64>,
     ) -> Result<Rows, Failure> {
-        let spec = Arc::new(spec);
         let request = NodeQuery {
-            view: self.narrowed(spec.filter.as_deref())?,
-            segment_filter: SegmentFilter::default(),
-            spec: Arc::clone(&spec),
             bytes_max,
+            ..self.node_query(spec)?
         };
+        let rows = self.query_nodes(proxy, request, ignore_growing).await?;
+        self.rows_for_client(proxy, rows).await
+    }
+
+    async fn query_nodes(
+        &self,
+        proxy: &Proxy,
+        request: NodeQuery,
+        ignore_growing: bool,
+    ) -> Result<Rows, Failure> {
+        let limit = request.spec.limit;
         if ignore_growing || self.is_flushed {
             return proxy
                 .queries
@@ -362,7 +408,7 @@ impl View {
         proxy
             .pool
             .run_sized(bytes as u64, move || {
-                merge_rows(vec![flushed, fresh], spec.limit)
+                merge_rows(vec![flushed, fresh], limit)
             })
             .await?
             .map_err(Failure::from)
@@ -449,7 +495,7 @@ impl View {
         Ok(NodeQuery {
             view: self.narrowed(spec.filter.as_deref())?,
             segment_filter: SegmentFilter::default(),
-            spec: Arc::new(spec),
+            spec: Arc::new(self.with_stored_keys(spec)),
             bytes_max: None,
         })
     }

@@ -41,7 +41,7 @@ impl Condition {
         };
         let field = schema
             .field(&wire.field)
-            .filter(|it| !it.is_primary)
+            .filter(|it| it.id != schema.client_primary().id)
             .ok_or_else(|| invalid("it needs a declared field other than the primary key"))?;
         if given.column(field.id).is_none_or(|it| it.null_count() > 0) {
             return Err(invalid("every row needs a value for it"));
@@ -74,14 +74,14 @@ impl Condition {
         given: &RequestColumns,
         keys: &PkList,
         stored: &RecordBatch,
-        stored_keys: &PkList,
+        old_keys: &PkList,
     ) -> Result<Vec<u32>, Failure> {
         let read = |column: Option<&ArrayRef>| {
             column.and_then(versions).ok_or_else(|| {
                 Failure::invalid("the field of write_condition was dropped meanwhile")
             })
         };
-        let stored: HashMap<Pk, Option<i64>> = stored_keys
+        let stored: HashMap<Pk, Option<i64>> = old_keys
             .iter()
             .zip(read(columns::column(stored, self.field))?)
             .collect();

@@ -11,13 +11,12 @@ use std::{
 };
 
 use holdfast_expr::Predicate;
-use holdfast_meta::CollectionMeta;
-use holdfast_meta::limits::Limit;
+use holdfast_meta::{CollectionMeta, limits::Limit};
 use holdfast_node_api::{read::Guarantee, write::WritePart};
 use holdfast_proto::{ids, milvus::milvus, status};
 use holdfast_runtime::MemoryKind;
 use holdfast_segment::QuerySpec;
-use holdfast_types::{Code, Coded, Failure, PartitionId, Pk, PkList, Timestamp};
+use holdfast_types::{Code, Coded, Failure, Namespace, PartitionId, Pk, PkList, Timestamp};
 
 use crate::{
     Proxy,
@@ -25,13 +24,14 @@ use crate::{
         filter,
         memory::ReadMemory,
         output::Output,
-        view::{self, View, with_view},
+        stored_keys,
+        view::{self, Scope, View, with_view},
     },
     resolve,
     session::Caller,
     write::{
         idempotency::{Writer, Written},
-        request::{check_all_loaded, check_row_scope},
+        request::{check_all_loaded, check_no_principal},
         row_router::{delete_parts, split_by_channel},
         rows::keys_in,
         send::{is_refusal, send},
@@ -48,7 +48,8 @@ pub(crate) async fn delete(
     request: milvus::DeleteRequest,
 ) -> Result<milvus::MutationResult, Failure> {
     let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
-    check_row_scope(request.namespace.as_deref(), &request.rls_principal)?;
+    check_no_principal(&request.rls_principal)?;
+    let namespace = resolve::namespace(&meta, &request.namespace, [&request.partition_name])?;
     let (writer, request) = Writer::of(proxy, &meta, caller, request).await?;
     let writer = writer.by_name(&request.collection_name);
     let verdict = proxy.admission.limiter.admit_write(
@@ -89,13 +90,17 @@ pub(crate) async fn delete(
             "expr: bloom_match is approximate and cannot be used in delete expressions; list the values with `in`",
         ));
     }
-    let (ts, count) = match filter.pk_equals(meta.schema.primary().id) {
-        Some(keys) if partitions.is_none() => delete_keys(proxy, &meta, &writer, keys).await?,
+    stored_keys::reserve(&meta, namespace.as_ref(), Some(&*filter), &mut memory)?;
+    let (ts, count) = match filter.pk_equals(meta.schema.client_primary().id) {
+        Some(keys) if partitions.is_none() => {
+            delete_keys(proxy, &meta, &writer, to_stored(namespace.as_ref(), keys)).await?
+        }
         Some(keys) if view::loaded(&meta, partitions.clone()).is_err() => {
             let delete = DeleteByFilter {
                 proxy,
                 meta: &meta,
                 partitions,
+                namespace,
                 filter,
                 batch_rows: BATCH_ROWS_MAX,
             };
@@ -115,6 +120,7 @@ pub(crate) async fn delete(
                 proxy,
                 meta: &meta,
                 partitions,
+                namespace,
                 filter,
                 batch_rows: BATCH_ROWS_MAX,
             };
@@ -123,14 +129,47 @@ pub(crate) async fn delete(
     };
     Ok(milvus::MutationResult {
         status: Some(status::ok()),
-        i_ds: Some(ids::none(meta.schema.primary())),
+        i_ds: Some(ids::none(meta.schema.client_primary())),
         delete_cnt: i64::try_from(count).unwrap_or(i64::MAX),
         timestamp: ts.0,
         ..Default::default()
     })
 }
 
-/// Deletes the rows with these keys, whether they exist or not.
+/// Deletes all rows of a namespace. `name` is what the request calls the collection.
+pub(crate) async fn delete_namespace(
+    proxy: &Proxy,
+    meta: &Arc<CollectionMeta>,
+    name: &str,
+    namespace: Namespace,
+) -> Result<(), Failure> {
+    proxy
+        .admission
+        .limiter
+        .admit_write(meta, Limit::Delete, "", &())
+        .await?;
+    check_all_loaded(meta)?;
+    let delete = DeleteByFilter {
+        proxy,
+        meta,
+        partitions: None,
+        namespace: Some(namespace),
+        filter: Arc::new(Predicate::Const(true)),
+        batch_rows: BATCH_ROWS_MAX,
+    };
+    let writer = Writer::without_key(proxy, meta).by_name(name);
+    delete.run_once(&writer).await.map(drop)
+}
+
+/// The stored keys for a client's keys.
+fn to_stored(namespace: Option<&Namespace>, keys: PkList) -> PkList {
+    match namespace {
+        Some(namespace) => namespace.stored_keys(&keys),
+        None => keys,
+    }
+}
+
+/// Deletes the rows with these stored keys, whether they exist or not.
 async fn delete_keys(
     proxy: &Proxy,
     meta: &Arc<CollectionMeta>,
@@ -176,6 +215,8 @@ pub(crate) struct DeleteByFilter<'a> {
     pub(crate) meta: &'a Arc<CollectionMeta>,
     /// Only rows in these partitions.
     pub(crate) partitions: Option<Arc<[PartitionId]>>,
+    /// Only rows in this namespace.
+    pub(crate) namespace: Option<Namespace>,
     pub(crate) filter: Arc<Predicate>,
     /// Maximum number of rows that are found at a time, at least 1.
     pub(crate) batch_rows: usize,
@@ -256,16 +297,18 @@ impl DeleteByFilter<'_> {
         found: FoundKeys,
         done: &mut DeleteProgress,
     ) -> Result<(), Failure> {
-        let mut pieces: VecDeque<(FoundKeys, u32)> = split_by_channel(self.meta, found.keys)
-            .into_iter()
-            .map(|keys| (FoundKeys { at: found.at, keys }, 0))
-            .collect();
+        let namespace = self.namespace.as_ref();
+        let mut pieces: VecDeque<(FoundKeys, u32)> = VecDeque::new();
+        for stored in split_by_channel(self.meta, to_stored(namespace, found.keys)) {
+            let keys = self.meta.schema.client_keys(stored)?;
+            pieces.push_back((FoundKeys { at: found.at, keys }, 0));
+        }
         while let Some((FoundKeys { at, keys }, tries)) = pieces.pop_front() {
             if keys.is_empty() {
                 continue;
             }
             let count = keys.len() as u64;
-            let parts = parts_of(self.proxy, self.meta, keys.clone()).await?;
+            let parts = parts_of(self.proxy, self.meta, to_stored(namespace, keys.clone())).await?;
             match send(self.proxy, self.meta, parts, Some(at)).await {
                 Ok(ts) => {
                     *done = DeleteProgress {
@@ -304,7 +347,7 @@ impl DeleteByFilter<'_> {
         keys: Option<PkList>,
         after: Option<Pk>,
     ) -> Result<FoundKeys, Failure> {
-        let primary = self.meta.schema.primary();
+        let primary = self.meta.schema.client_primary();
         let limit = keys.is_none().then_some(self.batch_rows);
         let keys = keys.or_else(|| self.filter.required_keys(primary.id));
         if let (Some(&[partition]), Some(keys)) = (self.partitions.as_deref(), &keys)
@@ -312,7 +355,11 @@ impl DeleteByFilter<'_> {
         {
             return self.in_unloaded(partition, keys, limit, after).await;
         }
-        with_view!(self.proxy, self.meta, self.partitions, guarantee, |view| {
+        let scope = match &self.namespace {
+            Some(namespace) => Scope::Namespace(namespace.clone()),
+            None => Scope::from(self.partitions.clone()),
+        };
+        with_view!(self.proxy, self.meta, scope, guarantee, |view| {
             self.found_in(view, keys.clone(), limit, after.clone())
         })
     }
@@ -352,15 +399,18 @@ impl DeleteByFilter<'_> {
         limit: Option<usize>,
         after: Option<Pk>,
     ) -> Result<FoundKeys, Failure> {
-        let primary = self.meta.schema.primary();
+        let primary = self.meta.schema.client_primary();
+        // A dropped namespace loses its expired rows too, which a longer time to live would bring back.
+        let is_drop = self.filter.is_always_true();
         let spec = QuerySpec {
-            filter: Some(Arc::clone(&self.filter)),
+            filter: (!is_drop).then(|| Arc::clone(&self.filter)),
             keys,
             fields: vec![primary.id],
             limit,
             after,
             at: view.ts,
-            ttl_before: resolve::expired_before(self.proxy, self.meta),
+            ttl_before: resolve::expired_before(self.proxy, self.meta).filter(|_| !is_drop),
+            one_per_namespace: false,
         };
         let rows = view.query(self.proxy, spec, false).await?.batch;
         Ok(FoundKeys {

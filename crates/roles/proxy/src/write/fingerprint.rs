@@ -15,7 +15,7 @@ pub(super) trait Fingerprint: Message + 'static {
 impl Fingerprint for milvus::InsertRequest {
     fn fingerprint(&self) -> u64 {
         let head = format!("insert {} {}", self.num_rows, self.partition_name);
-        hash(&head, columns(&self.fields_data))
+        hash(&head, self.namespace.as_deref(), columns(&self.fields_data))
     }
 }
 
@@ -26,7 +26,11 @@ impl Fingerprint for milvus::UpsertRequest {
             self.num_rows, self.partial_update, self.partition_name
         );
         let operations = self.field_ops.iter().map(Message::encode_to_vec);
-        hash(&head, columns(&self.fields_data).chain(operations))
+        hash(
+            &head,
+            self.namespace.as_deref(),
+            columns(&self.fields_data).chain(operations),
+        )
     }
 }
 
@@ -36,6 +40,7 @@ impl Fingerprint for milvus::DeleteRequest {
         let values = self.expr_template_values.iter();
         hash(
             &head,
+            self.namespace.as_deref(),
             values.map(|(name, value)| [name.as_bytes(), &value.encode_to_vec()].concat()),
         )
     }
@@ -46,12 +51,17 @@ fn columns(data: &[FieldData]) -> impl Iterator<Item = Vec<u8>> {
     data.iter().filter(has_values).map(Message::encode_to_vec)
 }
 
-/// Hashes `head` and `items`, ignoring the order of the items.
-fn hash(head: &str, items: impl Iterator<Item = Vec<u8>>) -> u64 {
+/// Hashes `head`, the namespace and `items`, ignoring the order of the items.
+fn hash(head: &str, namespace: Option<&str>, items: impl Iterator<Item = Vec<u8>>) -> u64 {
     let one = |bytes: &[u8]| words(blake3::hash(bytes)).0;
-    items.fold(one(head.as_bytes()), |sum, item| {
-        sum.wrapping_add(one(&item))
-    })
+    let namespace = namespace
+        .filter(|name| !name.is_empty())
+        .map(|name| format!("namespace {name}").into_bytes());
+    items
+        .chain(namespace)
+        .fold(one(head.as_bytes()), |sum, item| {
+            sum.wrapping_add(one(&item))
+        })
 }
 
 /// The first 128 bits of a hash.

@@ -11,10 +11,10 @@ use std::{
 
 use futures::future::{join_all, try_join_all};
 use holdfast_meta::CollectionMeta;
-use holdfast_node_api::write::ResolvedName;
-use holdfast_node_api::write::{LoggedWrite, Receipt, WriteLookup, WritePart, WriteRequest};
-use holdfast_runtime::MemoryKind;
-use holdfast_runtime::trace_context::child_span;
+use holdfast_node_api::write::{
+    LoggedWrite, Receipt, ResolvedName, WriteLookup, WritePart, WriteRequest,
+};
+use holdfast_runtime::{MemoryKind, trace_context::child_span};
 use holdfast_types::{ChannelId, Code, Failure, PartitionId, PkList, ShardId, Timestamp};
 use tracing::Instrument;
 
@@ -150,8 +150,8 @@ impl<'w> Writer<'w> {
         Ok(self.generated(rows))
     }
 
-    /// The keys under which rows are stored. A concurrent attempt may have generated others.
-    pub(super) fn stored_keys(&self, sent: PkList) -> PkList {
+    /// The keys that the rows were given. A concurrent attempt may have generated others.
+    pub(super) fn written_keys(&self, sent: PkList) -> PkList {
         if self.key.is_some() && self.first_key.load(Relaxed) != 0 {
             self.generated(sent.len())
         } else {

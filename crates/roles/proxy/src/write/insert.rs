@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_meta::CollectionMeta;
-use holdfast_meta::limits::Limit;
+use holdfast_meta::{CollectionMeta, limits::Limit};
 use holdfast_node_api::write::WritePart;
 use holdfast_proto::{
     field_data, ids,
@@ -12,7 +11,7 @@ use holdfast_proto::{
 };
 use holdfast_runtime::Reservation;
 use holdfast_segment::CancelOnDrop;
-use holdfast_types::{Failure, PkList, Timestamp};
+use holdfast_types::{Failure, Namespace, PkList, Timestamp, namespace::NAMESPACE_COLUMN};
 
 use crate::{
     Proxy, resolve,
@@ -21,7 +20,7 @@ use crate::{
         embedding::{self, Extent, Paid},
         functions, given_keys,
         idempotency::Writer,
-        request::{check_row_scope, check_schema},
+        request::{check_no_principal, check_schema},
         row_router::RowRouter,
         rows::{RequestColumns, field_of},
         visibility::check_stays_visible,
@@ -39,7 +38,14 @@ pub(crate) async fn insert(
 ) -> Result<milvus::MutationResult, Failure> {
     let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
     check_schema(&meta, request.schema_timestamp)?;
-    check_row_scope(request.namespace.as_deref(), &request.rls_principal)?;
+    check_no_principal(&request.rls_principal)?;
+    let is_import = field_data::has_restored_rows(request.base.as_ref());
+    // Imported rows may name their own namespaces.
+    let namespace = if is_import {
+        resolve::named_namespace(&meta, &request.namespace, [&request.partition_name])?
+    } else {
+        resolve::namespace(&meta, &request.namespace, [&request.partition_name])?
+    };
     let (writer, request) = Writer::of(proxy, &meta, caller, request).await?;
     let writer = writer.by_name(&request.collection_name);
     let verdict = proxy.admission.limiter.admit_write(
@@ -56,17 +62,19 @@ pub(crate) async fn insert(
         rows,
         generated_keys: None,
         effort: Effort::Whole,
-        is_import: field_data::has_restored_rows(request.base.as_ref()),
+        is_import,
+        namespace,
     };
     let Ready {
         parts,
         keys,
         _memory,
     } = prepare_for(proxy, &meta, &writer, router, new).await?;
+    let keys = meta.schema.client_keys(keys)?;
     let (ts, _) = writer.send(parts, None, 0).await?;
     Ok(milvus::MutationResult {
         insert_cnt: i64::from(rows),
-        ..mutation_result(writer.stored_keys(keys), rows, ts)
+        ..mutation_result(writer.written_keys(keys), rows, ts)
     })
 }
 
@@ -79,6 +87,8 @@ pub(crate) struct NewRows {
     pub(crate) effort: Effort,
     /// Whether the rows come from a file or from another collection.
     pub(crate) is_import: bool,
+    /// The namespace of all rows, if the request names one.
+    pub(crate) namespace: Option<Namespace>,
 }
 
 /// How fully new rows are prepared.
@@ -96,6 +106,7 @@ pub(crate) enum Effort {
 /// Rows that can be sent.
 pub(crate) struct Ready {
     pub(crate) parts: Vec<WritePart>,
+    /// The stored keys of the rows.
     pub(crate) keys: PkList,
     pub(crate) _memory: (Option<Reservation>, Reservation),
 }
@@ -118,7 +129,15 @@ async fn prepare_for(
     new: NewRows,
 ) -> Result<Ready, Failure> {
     let generates_keys = generates_keys(meta, &new.data)?;
-    let given = read_columns(proxy, meta, new.data, new.rows, new.is_import).await?;
+    let given = read_columns(
+        proxy,
+        meta,
+        new.namespace,
+        new.data,
+        new.rows,
+        new.is_import,
+    )
+    .await?;
     let terms = functions::reserve(proxy, &meta.schema, &given)?;
     let given = if generates_keys {
         let keys = match new.generated_keys {
@@ -132,7 +151,7 @@ async fn prepare_for(
     let keys = given.keys(&meta.schema)?;
     if !generates_keys {
         check_stays_visible(proxy, meta, &router, &keys).await?;
-        if meta.schema.primary().auto_id {
+        if meta.schema.client_primary().auto_id {
             given_keys::reserve(proxy, meta, &keys).await?;
         }
     }
@@ -143,8 +162,12 @@ async fn prepare_for(
     let bytes = given.batch_bytes(&meta.schema);
     let waiting = CancelOnDrop::new();
     let cancel = waiting.flag();
-    let work = move || router.parts(&owned_meta, given.into_batch(&owned_meta.schema, &cancel)?);
-    let parts = proxy.pool.run_sized(bytes, work).await??;
+    let work = move || {
+        let keys = given.stored_keys(keys);
+        let rows = given.into_batch(&owned_meta.schema, &cancel)?;
+        router.parts(&owned_meta, rows).map(|parts| (parts, keys))
+    };
+    let (parts, keys) = proxy.pool.run_sized(bytes, work).await??;
     Ok(Ready {
         parts: match new.effort {
             Effort::Whole | Effort::Import(_) => parts,
@@ -157,12 +180,12 @@ async fn prepare_for(
 
 /// Whether the server generates the keys of these rows.
 pub(crate) fn generates_keys(meta: &CollectionMeta, data: &[FieldData]) -> Result<bool, Failure> {
-    let primary = meta.schema.primary();
+    let primary = meta.schema.client_primary();
     if !primary.auto_id {
         return Ok(false);
     }
     let mut brings_keys = false;
-    for data in data {
+    for data in data.iter().filter(|it| it.field_name != NAMESPACE_COLUMN) {
         brings_keys |= field_of(data, &meta.schema)?.id == primary.id;
     }
     let allowed = meta
@@ -182,6 +205,7 @@ pub(crate) fn generates_keys(meta: &CollectionMeta, data: &[FieldData]) -> Resul
 pub(crate) async fn read_columns(
     proxy: &Proxy,
     meta: &Arc<CollectionMeta>,
+    namespace: Option<Namespace>,
     data: Vec<FieldData>,
     rows: u32,
     is_import: bool,
@@ -189,7 +213,7 @@ pub(crate) async fn read_columns(
     let schema = Arc::clone(&meta.schema);
     let bytes = RequestColumns::read_bytes(&data, &schema, rows);
     let zone = meta.zone();
-    let work = move || RequestColumns::read(data, &schema, rows, &zone, is_import);
+    let work = move || RequestColumns::read(data, &schema, namespace, rows, &zone, is_import);
     proxy.pool.run_sized(bytes, work).await?
 }
 

@@ -38,7 +38,7 @@ pub(crate) struct MergedRows {
     pub(crate) old: Vec<Option<usize>>,
 }
 
-/// Merges the given fields into `stored`, whose keys are `stored_keys`.
+/// Merges the given fields into `stored`, whose keys are `old_keys`.
 ///
 /// # Errors
 /// `InvalidArgument`: a key has no stored row, and a required field, or the text that a model needs, is not
@@ -47,10 +47,10 @@ pub(crate) fn merge(
     schema: &CollectionSchema,
     changes: &Changes<'_>,
     stored: &RecordBatch,
-    stored_keys: &PkList,
+    old_keys: &PkList,
     cancel: &Cancel,
 ) -> Result<MergedRows, Failure> {
-    let places: HashMap<Pk, usize> = stored_keys.iter().zip(0..).collect();
+    let places: HashMap<Pk, usize> = old_keys.iter().zip(0..).collect();
     let old: Vec<Option<usize>> = changes
         .keys
         .iter()
@@ -59,7 +59,13 @@ pub(crate) fn merge(
     let inserted = old.iter().position(Option::is_none);
     let new_keys = changes.new_keys.map(PkList::to_array);
     let rows = rows::batch(schema, cancel, |field| {
-        if let (true, Some(keys)) = (field.is_primary, &new_keys) {
+        if field.is_stored_key() {
+            let keys = changes.new_keys.unwrap_or(changes.keys).clone();
+            return Ok(changes.given.stored_keys(keys).to_array());
+        }
+        if let Some(keys) = &new_keys
+            && field.id == schema.client_primary().id
+        {
             return Ok(keys.clone());
         }
         let before = || {

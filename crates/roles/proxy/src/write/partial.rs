@@ -22,7 +22,7 @@ use holdfast_proto::milvus::milvus;
 use holdfast_runtime::{Backoff, MemoryKind};
 use holdfast_segment::{CancelOnDrop, QuerySpec};
 use holdfast_types::{
-    ChannelId, Code, Coded, Failure, FieldId, PartitionId, Pk, PkList, Timestamp,
+    ChannelId, Code, Coded, Failure, FieldId, Namespace, PartitionId, Pk, PkList, Timestamp,
 };
 
 use super::condition::Condition;
@@ -30,7 +30,7 @@ use crate::{
     Proxy,
     read::{
         output::Output,
-        view::{View, with_view},
+        view::{Scope, View, with_view},
     },
     resolve::{self, DEFAULT_PARTITION},
     write::{
@@ -48,9 +48,6 @@ use crate::{
 /// The pauses after conflicts.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(64));
 
-/// Rows are changed in whatever partition they are.
-const ALL_PARTITIONS: Option<Arc<[PartitionId]>> = None;
-
 /// A partial upsert that was checked.
 pub(crate) struct PartialUpsert {
     pub(crate) given: RequestColumns,
@@ -60,6 +57,7 @@ pub(crate) struct PartialUpsert {
     pub(crate) new_keys: Option<PkList>,
     pub(crate) array_ops: HashMap<FieldId, ArrayOp>,
     pub(crate) router: RowRouter,
+    pub(crate) namespace: Option<Namespace>,
     /// Whether the request names a partition. If so, rows from other partitions move there;
     /// otherwise each row stays where it is.
     pub(crate) names_partition: bool,
@@ -71,11 +69,16 @@ pub(crate) struct PartialUpsert {
 }
 
 impl PartialUpsert {
+    /// The given keys in the form that chooses their shards.
+    fn stored_keys(&self) -> PkList {
+        self.given.stored_keys(self.keys.clone())
+    }
+
     /// One upsert for the rows of each channel. Rows must keep their keys, or they would change
     /// their channel.
     fn by_channel(&self, meta: &CollectionMeta) -> Result<Vec<Arc<Self>>, Failure> {
         let mut rows_of: BTreeMap<ChannelId, Vec<u32>> = BTreeMap::new();
-        for (row, key) in (0..).zip(self.keys.iter()) {
+        for (row, key) in (0..).zip(self.stored_keys().iter()) {
             let channel = meta.shards[meta.shard_of(&key) as usize];
             rows_of.entry(channel).or_default().push(row);
         }
@@ -100,6 +103,7 @@ impl PartialUpsert {
             request_rows,
             array_ops: self.array_ops.clone(),
             router: self.router.clone(),
+            namespace: self.namespace.clone(),
             ..*self
         })
     }
@@ -187,7 +191,7 @@ pub(super) async fn upsert(
     }
     let rows = u32::try_from(succ_index.len())
         .map_err(|_| Failure::internal("more rows than a request has"))?;
-    let keys = keys_at(&writer.stored_keys(keys), &succ_index);
+    let keys = keys_at(&writer.written_keys(keys), &succ_index);
     Ok(milvus::MutationResult {
         insert_cnt: i64::from(rows),
         upsert_cnt: i64::from(rows),
@@ -199,7 +203,7 @@ pub(super) async fn upsert(
 
 /// The fields that are read and written back. Local functions recompute the others.
 fn stored_fields(meta: &CollectionMeta) -> Vec<FieldId> {
-    let fields = meta.schema.fields.iter().map(|f| f.id);
+    let fields = meta.schema.visible_fields().map(|f| f.id);
     fields.filter(|id| !meta.schema.is_computed(*id)).collect()
 }
 
@@ -231,7 +235,7 @@ async fn next_step(
     match prepare(proxy, meta, partial).await {
         Ok(attempt) => Ok(Step::Send(attempt)),
         Err(failure) => {
-            let shard = meta.shard_of(&partial.keys.get(0));
+            let shard = meta.shard_of(&partial.stored_keys().get(0));
             writer.written(shard).await?.map(Step::Done).ok_or(failure)
         }
     }
@@ -243,7 +247,12 @@ async fn prepare(
     partial: &Arc<PartialUpsert>,
 ) -> Result<Attempt, Failure> {
     let fields = &stored_fields(meta);
-    let before = with_view!(proxy, meta, ALL_PARTITIONS, Guarantee::Strong, |view| read(
+    // Rows are changed in whatever partition they are.
+    let scope = partial
+        .namespace
+        .clone()
+        .map_or(Scope::Everywhere, Scope::Namespace);
+    let before = with_view!(proxy, meta, scope, Guarantee::Strong, |view| read(
         proxy, view, partial, fields
     ))?;
 
@@ -330,6 +339,7 @@ fn by_keys(proxy: &Proxy, view: &View, keys: PkList, fields: &[FieldId]) -> Quer
         after: None,
         at: view.ts,
         ttl_before: resolve::expired_before(proxy, &view.meta),
+        one_per_namespace: false,
     }
 }
 
@@ -342,7 +352,7 @@ async fn partitions_of(
     view: &View,
     keys: &PkList,
 ) -> Result<Vec<PartitionId>, Failure> {
-    let primary = view.meta.schema.primary();
+    let primary = view.meta.schema.client_primary();
     let partitions = &view.meta.partitions;
     let mut missing: HashSet<Pk> = keys.iter().collect();
     let mut found_in: HashMap<Pk, PartitionId> = HashMap::new();
@@ -379,9 +389,9 @@ fn changes(
     before: StoredRows,
     cancel: &Cancel,
 ) -> Result<Attempt, Failure> {
-    let stored_keys = keys_in(&before.rows, &meta.schema)?;
+    let old_keys = keys_in(&before.rows, &meta.schema)?;
     if partial.only_updates {
-        let stored: HashSet<Pk> = stored_keys.iter().collect();
+        let stored: HashSet<Pk> = old_keys.iter().collect();
         if let Some(key) = partial.keys.iter().find(|key| !stored.contains(key)) {
             return Err(Failure::invalid(format!(
                 "no row has the key {key}, so it can't be updated"
@@ -391,7 +401,7 @@ fn changes(
     let passed = match partial.condition {
         Some(condition) => Some(partial.take(
             meta,
-            condition.passing(&partial.given, &partial.keys, &before.rows, &stored_keys)?,
+            condition.passing(&partial.given, &partial.keys, &before.rows, &old_keys)?,
         )?),
         None => None,
     };
@@ -411,7 +421,7 @@ fn changes(
         new_keys: partial.new_keys.as_ref(),
         array_ops: &partial.array_ops,
     };
-    let MergedRows { rows, old } = merge(&meta.schema, &what, &before.rows, &stored_keys, cancel)?;
+    let MergedRows { rows, old } = merge(&meta.schema, &what, &before.rows, &old_keys, cancel)?;
     let parts = match (&partial.router, before.partitions) {
         (RowRouter::One(default), Some(stored)) => {
             let row_partitions = old
@@ -427,7 +437,9 @@ fn changes(
     if partial.new_keys.is_some() {
         // All given keys are deleted, even those without a row. So a row that another client stores
         // in between is noticed as well.
-        attempt.parts.extend(delete_parts(meta, &partial.keys)?);
+        attempt
+            .parts
+            .extend(delete_parts(meta, &partial.stored_keys())?);
     }
     Ok(attempt)
 }

@@ -19,16 +19,13 @@ pub(crate) fn check_schema(meta: &CollectionMeta, timestamp: u64) -> Result<(), 
     ))
 }
 
-/// Refuses a namespace and a principal of row-level security. Neither is built, and either would confine
-/// the request to some rows.
-pub(crate) fn check_row_scope(namespace: Option<&str>, rls_principal: &str) -> Result<(), Failure> {
+/// Refuses a principal of row-level security, which is not built and would confine the request to
+/// some rows.
+pub(crate) fn check_no_principal(rls_principal: &str) -> Result<(), Failure> {
     if !rls_principal.is_empty() {
         return Err(unsupported("rls_principal: row-level security"));
     }
-    match namespace {
-        None | Some("") => Ok(()),
-        Some(_) => Err(unsupported("namespace")),
-    }
+    Ok(())
 }
 
 /// Refuses a collection with a partition that can't be read, for calls that would overlook its
@@ -73,7 +70,7 @@ pub(super) async fn first_new_key(
 
 /// Generated keys of the type of the collection's primary key.
 pub(crate) fn generated_keys(meta: &CollectionMeta, ids: impl Iterator<Item = i64>) -> PkList {
-    if meta.schema.primary().data_type.is_text() {
+    if meta.schema.client_primary().data_type.is_text() {
         PkList::Str(ids.map(|id| id.to_string().into()).collect())
     } else {
         PkList::Int(ids.collect())

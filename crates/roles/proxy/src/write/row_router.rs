@@ -35,7 +35,8 @@ impl RowRouter {
     /// The router for a request that names `partition`, which is empty if the request names none.
     pub(crate) fn of(meta: &CollectionMeta, partition: &str) -> Result<Self, Failure> {
         let Some(key) = meta.schema.partition_key() else {
-            let name = if partition.is_empty() {
+            // With namespaces, the name is that of a namespace.
+            let name = if partition.is_empty() || meta.schema.has_namespaces() {
                 DEFAULT_PARTITION
             } else {
                 partition
@@ -128,7 +129,7 @@ fn part_of(shard: u32, partition: PartitionId, rows: RecordBatch) -> Result<Writ
     })
 }
 
-/// The write that deletes the rows with these keys: one part per shard.
+/// The write that deletes the rows with these stored keys: one part per shard.
 ///
 /// # Errors
 /// The collection has no partition.

@@ -6,12 +6,12 @@ use arrow_array::{ArrayRef, RecordBatch, UInt32Array};
 use holdfast_index::Cancel;
 use holdfast_proto::{field_data, milvus::schema::FieldData};
 use holdfast_types::{
-    CollectionSchema, Failure, FieldId, FieldSchema, PkList, StructSchema, Value, Zone, columns,
-    limits::MAX_MESSAGE_BYTES, schema::DYNAMIC_FIELD,
+    CollectionSchema, Failure, FieldId, FieldSchema, Namespace, PkList, StructSchema, Value, Zone,
+    columns, limits::MAX_MESSAGE_BYTES, namespace::NAMESPACE_COLUMN, schema::DYNAMIC_FIELD,
 };
 use prost::Message;
 
-use crate::write::functions;
+use crate::write::{functions, row_namespaces::RowNamespaces};
 
 /// Maximum size of the rows of one write, in bytes. Fields without values take almost no space in a
 /// request, but some in each row. So the size of the message does not limit the size of the rows.
@@ -23,6 +23,7 @@ pub(crate) struct RequestColumns {
     /// Number of rows, at least 1.
     pub(crate) rows: usize,
     columns: HashMap<FieldId, ArrayRef>,
+    namespaces: RowNamespaces,
     bytes: usize,
 }
 
@@ -39,6 +40,7 @@ impl RequestColumns {
         Ok(Self {
             rows: rows.len(),
             columns: taken.collect::<Result<_, Failure>>()?,
+            namespaces: self.namespaces.take(rows),
             bytes: self.bytes / self.rows * rows.len(),
         })
     }
@@ -46,9 +48,11 @@ impl RequestColumns {
     /// Converts and checks the columns of a request. Rows without a value for a field get its
     /// default, or null. Times without an offset are in `zone`. Only in an import may a dynamic key
     /// have the name of a field: rows from before the field have such keys, and so do their exports.
+    /// Likewise, only an import may have a column of namespaces.
     pub(crate) fn read(
-        data: Vec<FieldData>,
+        mut data: Vec<FieldData>,
         schema: &CollectionSchema,
+        namespace: Option<Namespace>,
         rows: u32,
         zone: &Zone,
         is_import: bool,
@@ -60,10 +64,16 @@ impl RequestColumns {
             return Err(Failure::invalid("fields_data: it must not be empty"));
         }
         let rows = usize::try_from(rows).map_err(|_| too_many(0))?;
+        let at = data.iter().position(|it| it.field_name == NAMESPACE_COLUMN);
+        let names = at
+            .filter(|_| is_import && schema.has_namespaces())
+            .map(|at| data.remove(at));
+        let namespaces = RowNamespaces::of(schema, namespace, names, rows)?;
         let mut given = Self {
             rows,
             columns: HashMap::new(),
-            bytes: 0,
+            bytes: namespaces.bytes(rows),
+            namespaces,
         };
         for data in data {
             if let Some(parent) = schema.struct_named(&data.field_name) {
@@ -146,13 +156,14 @@ impl RequestColumns {
 
     /// The same rows with these primary keys.
     pub(crate) fn with_keys(mut self, schema: &CollectionSchema, keys: &PkList) -> Self {
-        self.columns.insert(schema.primary().id, keys.to_array());
+        self.columns
+            .insert(schema.client_primary().id, keys.to_array());
         self
     }
 
     /// The primary keys of the rows.
     pub(crate) fn keys(&self, schema: &CollectionSchema) -> Result<PkList, Failure> {
-        let primary = schema.primary();
+        let primary = schema.client_primary();
         let column = self.column(primary.id).ok_or_else(|| {
             Failure::invalid(format!(
                 "field {}: the primary key is required, but the request has no data for it",
@@ -160,6 +171,11 @@ impl RequestColumns {
             ))
         })?;
         keys_of(column, primary)
+    }
+
+    /// The keys under which the rows are stored if the client knows them by `keys`.
+    pub(crate) fn stored_keys(&self, keys: PkList) -> PkList {
+        self.namespaces.stored_keys(keys)
     }
 
     /// Whole rows. Fields that the request leaves out get their default, or null; local functions
@@ -171,6 +187,10 @@ impl RequestColumns {
         schema: &CollectionSchema,
         cancel: &Cancel,
     ) -> Result<RecordBatch, Failure> {
+        if schema.has_namespaces() {
+            let keys = self.stored_keys(self.keys(schema)?);
+            self.columns.insert(schema.primary().id, keys.to_array());
+        }
         let absent = schema
             .fields
             .iter()
@@ -219,7 +239,7 @@ pub(crate) fn keys_of(column: &ArrayRef, primary: &FieldSchema) -> Result<PkList
 
 /// The keys of rows that were read.
 pub(crate) fn keys_in(rows: &RecordBatch, schema: &CollectionSchema) -> Result<PkList, Failure> {
-    let primary = schema.primary();
+    let primary = schema.client_primary();
     let column = columns::column(rows, primary.id)
         .ok_or_else(|| Failure::internal("rows were read without their primary key"))?;
     keys_of(column, primary)
@@ -238,7 +258,7 @@ pub(crate) fn field_of<'a>(
         });
     }
     let name = &data.field_name;
-    let mut fields = schema.fields.iter();
+    let mut fields = schema.visible_fields();
     fields.find(|f| f.top_name() == name).ok_or_else(|| {
         Failure::invalid(match schema.field(name) {
             Some(field) => part_of_struct(field),

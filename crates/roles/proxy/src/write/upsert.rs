@@ -6,13 +6,14 @@ use std::{
 };
 
 use holdfast_index::Cancel;
-use holdfast_meta::CollectionMeta;
-use holdfast_meta::limits::Limit;
+use holdfast_meta::{CollectionMeta, limits::Limit};
 use holdfast_node_api::write::WritePart;
-use holdfast_proto::kv::UPDATE_ONLY;
-use holdfast_proto::milvus::{
-    milvus,
-    schema::{FieldData, FieldPartialUpdateOp, field_partial_update_op::OpType},
+use holdfast_proto::{
+    kv::UPDATE_ONLY,
+    milvus::{
+        milvus,
+        schema::{FieldData, FieldPartialUpdateOp, field_partial_update_op::OpType},
+    },
 };
 use holdfast_segment::CancelOnDrop;
 use holdfast_types::{Failure, FieldId, PkList};
@@ -30,7 +31,7 @@ use crate::{
         idempotency::Writer,
         insert::{Effort, mutation_result, read_columns},
         partial::{self, PartialUpsert},
-        request::{check_row_scope, check_schema},
+        request::{check_no_principal, check_schema},
         row_router::{RowRouter, channels, delete_parts},
         rows::{RequestColumns, field_of, part_of_struct},
         visibility::check_stays_visible,
@@ -47,7 +48,8 @@ pub(crate) async fn upsert(
 ) -> Result<milvus::MutationResult, Failure> {
     let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
     check_schema(&meta, request.schema_timestamp)?;
-    check_row_scope(request.namespace.as_deref(), &request.rls_principal)?;
+    check_no_principal(&request.rls_principal)?;
+    let namespace = resolve::namespace(&meta, &request.namespace, [&request.partition_name])?;
     // An idempotency receipt can't record which rows passed the condition.
     if request.write_condition.is_some() && caller.idempotency_key()?.is_some() {
         return Err(unsupported(
@@ -73,15 +75,23 @@ pub(crate) async fn upsert(
         || only_updates
         || request.write_condition.is_some()
         || !array_ops.is_empty();
-    let auto_id = meta.schema.primary().auto_id && !only_updates;
-    if auto_id && channels(&meta) > 1 {
+    let auto_id = meta.schema.client_primary().auto_id && !only_updates;
+    if auto_id && channels(&meta) > 1 && !meta.shards_by_namespace() {
         return Err(unsupported(
             "an upsert with keys made by the server, into a collection whose shards are on several channels",
         ));
     }
     let rows = request.num_rows;
 
-    let given = read_columns(proxy, &meta, request.fields_data, rows, false).await?;
+    let given = read_columns(
+        proxy,
+        &meta,
+        namespace.clone(),
+        request.fields_data,
+        rows,
+        false,
+    )
+    .await?;
     let _memory = functions::reserve(proxy, &meta.schema, &given)?;
     let keys = given.keys(&meta.schema)?;
     check_unique(&keys)?;
@@ -109,6 +119,7 @@ pub(crate) async fn upsert(
             new_keys,
             array_ops,
             router,
+            namespace,
             names_partition,
             only_updates,
             condition,
@@ -135,7 +146,7 @@ pub(crate) async fn upsert(
         insert_cnt: count,
         upsert_cnt: count,
         delete_cnt: count,
-        ..mutation_result(writer.stored_keys(keys), rows, ts)
+        ..mutation_result(writer.written_keys(keys), rows, ts)
     })
 }
 
@@ -167,11 +178,12 @@ impl Replacement {
             let parts = router.parts(meta, given.into_batch(&meta.schema, cancel)?)?;
             return Ok((parts, keys));
         };
+        let old = given.stored_keys(keys);
         let batch = given
             .with_keys(&meta.schema, &new)
             .into_batch(&meta.schema, cancel)?;
         let mut parts = router.parts(meta, batch)?;
-        parts.extend(delete_parts(meta, &keys)?);
+        parts.extend(delete_parts(meta, &old)?);
         Ok((parts, new))
     }
 }
@@ -223,7 +235,7 @@ fn array_ops(
             Ok(OpType::ArrayRemove) => (ArrayOp::Remove, "ARRAY_REMOVE"),
             Err(_) => return Err(bad(&format!("{} is no operation", op.op))),
         };
-        if field.is_primary {
+        if field.id == meta.schema.client_primary().id {
             return Err(Failure::invalid(format!(
                 "field_ops: field \"{name}\" is the primary key and cannot carry a partial-update op"
             )));

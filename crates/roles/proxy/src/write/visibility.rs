@@ -50,7 +50,7 @@ pub(crate) async fn check_stays_visible(
 
 /// The first of these keys that has a row.
 async fn first(proxy: &Proxy, view: &View, keys: &PkList) -> Result<Option<Pk>, Failure> {
-    let primary = view.meta.schema.primary();
+    let primary = view.meta.schema.client_primary();
     let spec = QuerySpec {
         filter: None,
         keys: Some(keys.clone()),
@@ -59,6 +59,7 @@ async fn first(proxy: &Proxy, view: &View, keys: &PkList) -> Result<Option<Pk>, 
         after: None,
         at: view.ts,
         ttl_before: resolve::expired_before(proxy, &view.meta),
+        one_per_namespace: false,
     };
     let rows = view.query(proxy, spec, false).await?.batch;
     Ok(keys_in(&rows, &view.meta.schema)?.iter().next())

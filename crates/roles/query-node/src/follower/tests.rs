@@ -8,7 +8,7 @@ use holdfast_meta::{MemoryStore, MetaStore};
 use holdfast_runtime::SystemClock;
 use holdfast_storage::{Manifest, NextManifest, SegmentEntry, Store};
 use holdfast_types::{
-    CollectionId, Epoch, ManifestVersion, PartitionId, Pk, PkList, SegmentId, Timestamp,
+    CollectionId, Epoch, ManifestVersion, PartitionId, Pk, PkList, Sector, SegmentId, Timestamp,
 };
 use holdfast_wal::{
     TailStream, WalWriter,
@@ -126,6 +126,8 @@ fn version(shard: &ServedShard, covers: u64) -> Arc<View> {
         mixed: Vec::new(),
         created: Timestamp(1),
         retired_at: None,
+        sector: Sector::ROOT,
+        first_delete: None,
     };
     let next = NextManifest::empty(Timestamp(1));
     let manifest = Manifest {

@@ -182,13 +182,20 @@ impl Channel {
             Record::Write(record) if has_changed(&all_rows_of(record.collection))
         );
         let mut keys = write.written_keys().flat_map(PkList::iter);
-        match keys.find(|key| may_be_truncated || has_changed(key)) {
-            None => Ok(()),
-            Some(key) => Err(Failure::new(
-                Code::Conflict,
-                format!("the row of key {key} was changed by another write at the same time"),
-            )),
+        let Some(mut key) = keys.find(|key| may_be_truncated || has_changed(key)) else {
+            return Ok(());
+        };
+        let snapshot = self.node.components.catalog.snapshot();
+        if let Record::Write(record) = &write.record {
+            key = snapshot
+                .require_collection(record.collection)?
+                .schema
+                .client_key(&key)?;
         }
+        Err(Failure::new(
+            Code::Conflict,
+            format!("the row of key {key} was changed by another write at the same time"),
+        ))
     }
 
     /// Refuses rows that were read and merged by a process that had not heard of a new field. They

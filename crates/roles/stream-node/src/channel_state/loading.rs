@@ -5,7 +5,8 @@ use std::{
     sync::{Arc, Mutex, atomic::AtomicU64},
 };
 
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, TryStreamExt, future, stream};
+use holdfast_storage::manifests::BULK_READS;
 use holdfast_types::{ChannelId, Code, Coded, Failure, Lsn, ShardId};
 use holdfast_wal::{TailStream, WalError};
 use parking_lot::RwLock;
@@ -18,8 +19,6 @@ use crate::{
     shard::Shard,
 };
 
-/// Manifests that are read concurrently.
-const READS: usize = 16;
 /// Maximum number of times that the log may be trimmed while the state is loaded.
 const TRIMS_MAX: usize = 8;
 
@@ -100,22 +99,18 @@ impl ChannelState {
             let shards = meta.shard_ids().zip(&meta.shards);
             placed.extend(shards.filter(|&(_, &on)| on == id).map(|(shard, _)| shard));
         }
-        let found: Vec<Option<Shard>> = stream::iter(placed)
+        let shards: HashMap<ShardId, Arc<Shard>> = stream::iter(placed)
             .map(|shard| state.shard_from_manifest(shard))
-            .buffer_unordered(READS)
+            .buffer_unordered(BULK_READS)
+            .try_filter_map(|found| future::ok(found.map(|shard| (shard.id, Arc::new(shard)))))
             .try_collect()
             .await?;
-        let shards: HashMap<ShardId, Arc<Shard>> = found
-            .into_iter()
-            .flatten()
-            .map(|shard| (shard.id, Arc::new(shard)))
-            .collect();
         *state.shards.write() = shards;
         Ok(Arc::new(state))
     }
 
     async fn shard_from_manifest(&self, id: ShardId) -> Result<Option<Shard>, Failure> {
-        let current = self.node.components.manifests.current(id).await;
+        let current = self.node.components.manifests.current_in_bulk(id).await;
         let current = match current.map_err(Failure::from) {
             // The manifest is lost or has to be put back. That is no reason to refuse all other
             // collections.

@@ -52,6 +52,7 @@ impl Flusher {
             after: None,
             at: self.channel.state.last_ts(),
             ttl_before: None,
+            one_per_namespace: false,
         });
         let partitions = meta.partitions.iter().map(|it| it.id);
         let partitions = partitions.filter(|id| request.partition.is_none_or(|only| only == id.0));

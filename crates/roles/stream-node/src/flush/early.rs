@@ -21,6 +21,8 @@ const SEGMENT_ROWS_MIN: u64 = 5_000;
 /// Comparing this many bytes of rows costs about a quarter of the search of an indexed segment. So
 /// the more segments a shard has, the more rows in memory go unnoticed.
 const BYTES_PER_SEGMENT: u64 = 1 << 20;
+/// A search of a shard that is divided by vector or namespace seldom visits more segments than this.
+const VISITED_SEGMENTS: u64 = 64;
 /// The first step of a bulk load is this many times the smallest early flush.
 const FIRST_STEP: u64 = 4;
 /// Each step is this many times the one before. Segments that differ so much are not merged.
@@ -91,6 +93,9 @@ impl Flusher {
             let (rows, mut fresh) = self.fresh_rows(&shard, now);
             if meta.mixes_partitions() {
                 fresh.partitions = 1;
+            }
+            if meta.divides_by_vector() || meta.schema.has_namespaces() {
+                fresh.flushed_segments = fresh.flushed_segments.min(VISITED_SEGMENTS);
             }
             // Each vector in an array counts as a row. Their bytes tell about how many there are.
             let arrays = meta

@@ -17,7 +17,8 @@ use holdfast_segment::{
 };
 use holdfast_storage::SegmentEntry;
 use holdfast_types::{
-    CollectionSchema, Failure, FieldId, Lsn, PartitionId, PkList, RowIdx, SegmentId, Timestamp,
+    CollectionSchema, Failure, FieldId, Lsn, Namespace, PartitionId, PkList, RowIdx, SegmentId,
+    Timestamp,
 };
 use holdfast_wal::record::rows_bytes;
 use parking_lot::Mutex;
@@ -45,7 +46,7 @@ pub(crate) struct MemorySegment {
     /// The position of the record with the segment's first rows.
     first: Lsn,
     memory: Mutex<Reservation>,
-    is_searched: AtomicBool,
+    is_searched: Arc<AtomicBool>,
 }
 
 impl MemorySegment {
@@ -65,13 +66,24 @@ impl MemorySegment {
             imported: Vec::new(),
             first,
             memory: Mutex::new(memory.split(0)),
-            is_searched: AtomicBool::new(false),
+            is_searched: Arc::default(),
         }
     }
 
     /// Whether a manifest that covers the log up to `covers` has any of its rows.
     pub(super) fn begins_within(&self, covers: Lsn) -> bool {
         self.first <= covers
+    }
+
+    /// A view for one read, with only the rows of a namespace. `None` if the segment has none.
+    pub(crate) fn in_namespace(&self, namespace: &Namespace) -> Option<Arc<Self>> {
+        Some(Arc::new(Self {
+            rows: self.rows.in_namespace(namespace)?,
+            imported: Vec::new(),
+            memory: Mutex::new(self.split(0)),
+            is_searched: Arc::clone(&self.is_searched),
+            ..*self
+        }))
     }
 
     /// Splits off part of the reservation, for keys that outlive the segment.

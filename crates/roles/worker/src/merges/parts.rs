@@ -11,7 +11,7 @@ use holdfast_runtime::{MemoryKind, Reservation};
 use holdfast_scan::CancelOnDrop;
 use holdfast_segment::{IndexBuild, Merge, MergeSource, SealedSegment, SegmentError, SegmentFiles};
 use holdfast_storage::SegmentEntry;
-use holdfast_types::{Code, CollectionId, Failure, FieldId, IndexId, SegmentId};
+use holdfast_types::{Code, CollectionId, Failure, FieldId, FileRole, IndexId, SegmentId};
 
 use crate::{memory, progress, service::WorkerService};
 
@@ -90,7 +90,16 @@ impl WorkerService {
                 indexes: Vec::new(),
             };
             let stats = part.files.stats.as_ref();
-            if stats.is_some_and(|stats| stats.rows > stats.deleted_rows) && !wanted.is_empty() {
+            // The reads of a namespace use no index of a segment that it shares.
+            let is_shared = part
+                .files
+                .files
+                .iter()
+                .any(|file| file.role == FileRole::Namespaces);
+            if stats.is_some_and(|stats| stats.rows > stats.deleted_rows)
+                && !is_shared
+                && !wanted.is_empty()
+            {
                 let schema = Arc::clone(&meta.schema);
                 let files = part.files.files.clone();
                 let id = part.id;

@@ -42,7 +42,9 @@ impl Checker<'_> {
         }
         let sample = Predicate::Call {
             function: Function::RandomSample(Sample { share, seed: 0 }),
-            arguments: vec![Operand::Column(FieldAccess::column(self.schema.primary()))],
+            arguments: vec![Operand::Column(FieldAccess::column(
+                self.schema.client_primary(),
+            ))],
         };
         Ok(logic::and(vec![rest, sample]))
     }

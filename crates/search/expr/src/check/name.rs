@@ -143,7 +143,9 @@ fn type_name(access: &FieldAccess) -> String {
 }
 
 fn unknown(schema: &CollectionSchema, name: &str) -> String {
-    let mut scalars = schema.fields.iter().filter(|f| !f.data_type.has_vectors());
+    let mut scalars = schema
+        .visible_fields()
+        .filter(|f| !f.data_type.has_vectors());
     let listed: Vec<&str> = scalars
         .by_ref()
         .take(LISTED_FIELDS)

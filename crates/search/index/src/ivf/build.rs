@@ -8,6 +8,7 @@ use super::{
     write::{Clusters, REFINED_TAIL, write_index},
 };
 use crate::{
+    Cancelled,
     error::BuildError,
     hnsw::BuildProgress,
     kernel::lookup::{BITS_MAX, ROWS, TAIL, bits_for},
@@ -117,6 +118,21 @@ pub fn build_ivf(
     };
     let refine = params.refine && bits < dim * element_bytes;
     write_index(&rows, data_type, clusters, refine, progress, cancel)
+}
+
+/// Divides dense vectors into about `count` clusters, as the lists of an index are made. Rows that are
+/// too long or not finite are in none.
+pub(crate) fn clusters(
+    data: VectorData<'_>,
+    count: usize,
+    cancel: &Cancel,
+) -> Result<Vec<Vec<u32>>, Cancelled> {
+    let (Some(rows), Some(bits)) = (FloatRows::new(data, Metric::L2), bits_for(data.dim())) else {
+        return Ok(Vec::new());
+    };
+    let (points, outliers) = Points::of_rows(&rows, &Space::fit(&rows, bits), cancel)?;
+    let placed = (0..data.len() as u32).filter(|row| outliers.binary_search(row).is_err());
+    cluster(&points, placed.collect(), count, cancel)
 }
 
 /// Removes and returns the rows that are unusually far from the mean, always fewer than half. By

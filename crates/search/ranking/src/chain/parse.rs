@@ -105,7 +105,7 @@ struct Parser<'s> {
 
 impl<'s> Parser<'s> {
     fn new(schema: &'s CollectionSchema, is_l0: bool) -> Self {
-        let key_is_number = !schema.primary().data_type.is_text();
+        let key_is_number = !schema.client_primary().data_type.is_text();
         Self {
             schema,
             is_l0,
@@ -131,7 +131,8 @@ impl<'s> Parser<'s> {
             let inputs = op.inputs.iter().map(String::as_str);
             for name in columns.chain(inputs).chain(sorted_by) {
                 let field = self.schema.field(name);
-                let Some(field) = field.filter(|f| !f.is_primary && !self.fields.contains(&f.id))
+                let key = self.schema.client_primary().id;
+                let Some(field) = field.filter(|f| f.id != key && !self.fields.contains(&f.id))
                 else {
                     continue;
                 };
@@ -217,7 +218,7 @@ impl<'s> Parser<'s> {
 
     /// The column of this name, and whether it holds numbers.
     fn column(&self, name: &str) -> Result<(Column, bool), Failure> {
-        let name = if name == self.schema.primary().name {
+        let name = if name == self.schema.client_primary().name {
             "$id"
         } else {
             name

@@ -30,6 +30,9 @@ impl<'a> Division<'a> {
         fields: Option<&[FieldId]>,
     ) -> Result<Self, Failure> {
         let is_wanted = |field: FieldId| fields.is_none_or(|fields| fields.contains(&field));
+        // Reads of single namespaces find their rows by the Namespaces file, and read only those.
+        let is_sliced =
+            entry.file(FileRole::Namespaces).is_some() && !is_wanted(meta.schema.primary().id);
         let mut division = Self::default();
         for index in entry.indexes.iter().filter(|index| is_wanted(index.field)) {
             match build_of_file(index, meta)? {
@@ -40,7 +43,12 @@ impl<'a> Division<'a> {
         }
         for file in &entry.files {
             match file.role {
-                FileRole::Keys | FileRole::Deletes => division.whole_files.push(file),
+                FileRole::Keys if is_sliced => {}
+                FileRole::Namespaces if !is_sliced => {}
+                FileRole::Centroids => {}
+                FileRole::Keys | FileRole::Namespaces | FileRole::Deletes => {
+                    division.whole_files.push(file);
+                }
                 FileRole::Columns => division.columns = Some(&file.object),
                 FileRole::Vector(id) => {
                     let Some(field) = meta.schema.field_by_id(id) else {
@@ -49,7 +57,7 @@ impl<'a> Division<'a> {
                     // Graphs and inverted lists read vectors one by one, as they find them.
                     let is_walked = division.whole_indexes.iter().any(|i| i.field == id);
                     let is_dense = field.data_type.element_or_self().is_dense_vector();
-                    if is_walked || (is_wanted(id) && !is_dense) {
+                    if is_walked || (is_wanted(id) && !is_dense && !is_sliced) {
                         division.whole_files.push(file);
                     } else {
                         division.vectors.push((id, &file.object));
@@ -107,7 +115,8 @@ pub fn whole_file_bytes(
 
 /// Like [`open_segment`], with the indexes of these fields (`None`: of all). Scalar columns, IVF
 /// indexes, and vectors that no other index covers are left in the bucket: reads fetch the blocks that
-/// they need. The files of a local folder are all mapped.
+/// they need. The files of a local folder are all mapped. Unless `fields` has the primary key, a
+/// segment that namespaces share can only be read [by namespace](crate::in_namespace).
 ///
 /// # Errors
 /// A file is missing, damaged or unreachable, or the cache is full.

@@ -35,13 +35,32 @@ pub(crate) fn build(hashes: impl ExactSizeIterator<Item = u64>) -> Vec<u8> {
 }
 
 /// Whether the filter may contain a key with this hash. The length of `filter` is a multiple of 32
-/// bytes, not 0.
+/// bytes. An empty filter may contain any key.
 pub(crate) fn may_contain(filter: &[u8], hash: u64) -> bool {
-    let start = block(hash, filter.len());
-    bits(hash)
-        .into_iter()
+    has_bits(&block_of(filter, hash), &bits(hash))
+}
+
+/// [`may_contain`] for each of many filters.
+pub(crate) fn each_may_contain(filters: &[&[u8]], hash: u64) -> impl Iterator<Item = bool> {
+    // Nearly each block is a cache miss. Copying all before testing any lets those misses overlap.
+    let blocks: Vec<_> = filters
+        .iter()
+        .map(|filter| block_of(filter, hash))
+        .collect();
+    let bits = bits(hash);
+    blocks.into_iter().map(move |block| has_bits(&block, &bits))
+}
+
+fn block_of(filter: &[u8], hash: u64) -> [u8; BLOCK_BYTES] {
+    *filter[block(hash, filter.len())..]
+        .first_chunk()
+        .unwrap_or(&[u8::MAX; BLOCK_BYTES])
+}
+
+fn has_bits(block: &[u8; BLOCK_BYTES], bits: &[usize; 8]) -> bool {
+    bits.iter()
         .enumerate()
-        .all(|(word, bit)| filter[start + word * 4 + bit / 8] & (1 << (bit % 8)) != 0)
+        .all(|(word, bit)| block[word * 4 + bit / 8] & (1 << (bit % 8)) != 0)
 }
 
 /// Start of the key's block. Chosen by the upper half of the hash, because the lower half also

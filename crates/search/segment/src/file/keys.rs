@@ -10,18 +10,21 @@ use std::{cmp::Ordering, ops::Range, sync::Arc};
 
 use arrow_array::{Array, ArrayRef, Int64Array, StringArray, cast::AsArray, types::Int64Type};
 use bytes::Bytes;
-use holdfast_types::{Pk, PkList};
+use holdfast_types::{Namespace, Pk, PkList};
 
 use super::{
     blocks::damaged,
     bloom,
     frame::{Frame, PAYLOAD_AT},
+    namespaces::Namespaces,
 };
 use crate::{DamagedSegment, SegmentError};
 
 const MAGIC: [u8; 8] = *b"HFKEYS\r\n";
 const KIND_INT: u32 = 0;
 const KIND_STR: u32 = 1;
+/// The rule for a segment that was opened without its Keys file.
+pub(crate) const ONLY_SLICES: &str = "a segment without its keys is read only by namespace";
 
 /// Writes the keys, which must be ascending.
 pub(crate) fn write(keys: &PkList) -> Result<Bytes, SegmentError> {
@@ -66,6 +69,7 @@ pub(crate) fn write(keys: &PkList) -> Result<Bytes, SegmentError> {
 /// The keys of a segment, read in place.
 #[derive(Debug)]
 pub(crate) struct Keys {
+    /// The Bloom filter. Empty if there is none.
     bloom: Bytes,
     list: List,
 }
@@ -79,6 +83,8 @@ enum List {
         offsets: Bytes,
         text: Bytes,
     },
+    /// The Keys file was not fetched. Only the number of rows and their namespaces are known.
+    Unread { rows: usize, namespaces: Namespaces },
 }
 
 impl Keys {
@@ -140,6 +146,7 @@ impl Keys {
         match &self.list {
             List::Int(keys) => keys.len() / 8,
             List::Str { offsets, .. } => offsets.len() / 4 - 1,
+            List::Unread { rows, .. } => *rows,
         }
     }
 
@@ -148,9 +155,60 @@ impl Keys {
         matches!(self.list, List::Int(_))
     }
 
+    /// Stands for the keys of a segment whose Keys file is not fetched.
+    pub(crate) fn unread(rows: usize, namespaces: Namespaces) -> Self {
+        Self {
+            bloom: Bytes::new(),
+            list: List::Unread { rows, namespaces },
+        }
+    }
+
+    /// The namespaces of the rows, if they are known in place of the keys.
+    pub(crate) fn only_namespaces(&self) -> Option<&Namespaces> {
+        let List::Unread { namespaces, .. } = &self.list else {
+            return None;
+        };
+        Some(namespaces)
+    }
+
+    /// Whether there may be a key with this hash.
+    pub(crate) fn may_contain(&self, hash: u64) -> bool {
+        bloom::may_contain(&self.bloom, hash)
+    }
+
+    pub(crate) fn bloom(&self) -> &[u8] {
+        &self.bloom
+    }
+
+    /// The rows whose stored keys belong to a namespace.
+    pub(crate) fn rows_of_namespace(&self, namespace: &Namespace) -> Range<usize> {
+        if let Some(namespaces) = self.only_namespaces() {
+            return namespaces.rows(namespace.name());
+        }
+        let start = self.partition(0, Ordering::is_lt, &Pk::Str(namespace.prefix().into()));
+        start..self.partition(start, Ordering::is_lt, &namespace.end())
+    }
+
+    /// The keys of these rows, without a copy. `None` if the keys were not read.
+    pub(crate) fn slice(&self, rows: Range<usize>) -> Option<Self> {
+        let list = match &self.list {
+            List::Int(keys) => List::Int(keys.slice(rows.start * 8..rows.end * 8)),
+            List::Str { offsets, text } => List::Str {
+                offsets: offsets.slice(rows.start * 4..(rows.end + 1) * 4),
+                text: text.clone(),
+            },
+            List::Unread { .. } => return None,
+        };
+        Some(Self {
+            bloom: Bytes::new(),
+            list,
+        })
+    }
+
     pub(crate) fn get(&self, row: usize) -> Pk {
         match &self.list {
             List::Int(keys) => Pk::Int(int(keys, row)),
+            List::Unread { .. } => unreachable!("{ONLY_SLICES}"),
             List::Str { offsets, text } => Pk::Str(string(offsets, text, row).into()),
         }
     }
@@ -164,6 +222,7 @@ impl Keys {
                 let keys = rows.map(|row| string(offsets, text, row));
                 Arc::new(StringArray::from_iter_values(keys))
             }
+            List::Unread { .. } => unreachable!("{ONLY_SLICES}"),
         }
     }
 
@@ -176,6 +235,7 @@ impl Keys {
             List::Str { offsets, text } => column
                 .as_string_opt::<i32>()
                 .is_some_and(|column| column.value(i) == string(offsets, text, row)),
+            List::Unread { .. } => unreachable!("{ONLY_SLICES}"),
         }
     }
 
@@ -196,7 +256,7 @@ impl Keys {
 
     /// The rows with this key: its versions, oldest first.
     pub(crate) fn rows(&self, key: &Pk) -> Range<usize> {
-        if !bloom::may_contain(&self.bloom, key.stable_hash()) {
+        if !self.may_contain(key.stable_hash()) {
             return 0..0;
         }
         let start = self.partition(0, |order| order.is_lt(), key);
@@ -234,6 +294,7 @@ impl Keys {
             // The same order as that of `Pk`. A segment never has keys of the other kind.
             (List::Int(_), Pk::Str(_)) => Ordering::Less,
             (List::Str { .. }, Pk::Int(_)) => Ordering::Greater,
+            (List::Unread { .. }, _) => unreachable!("{ONLY_SLICES}"),
         }
     }
 }

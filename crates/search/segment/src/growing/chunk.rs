@@ -313,29 +313,44 @@ impl Chunk {
         self.deleted[i].store(ts.0, Relaxed);
     }
 
-    /// The rows that are visible at `at` and have not expired, as little-endian words.
+    /// The rows that are visible at `at` and have not expired. `only` restricts them to these rows of the
+    /// segment, which ascend.
     pub(super) fn visible(
         &self,
         schema: &CollectionSchema,
         at: Timestamp,
         ttl_before: Option<TtlCutoff>,
-    ) -> Result<Vec<u64>, SegmentError> {
+        only: Option<&[u32]>,
+    ) -> Result<BitSet, SegmentError> {
         let TtlCutoff { written, field } = ttl_before.unwrap_or_default();
         let mut words = vec![0_u64; self.len().div_ceil(64)];
-        for (i, inserted) in self.timestamps.values().iter().enumerate() {
-            let inserted = Timestamp(*inserted);
+        let timestamps: &[u64] = self.timestamps.values();
+        let mut test = |i: usize| {
+            let inserted = Timestamp(timestamps[i]);
             let counts = visible(inserted, self.deleted(i), at)
                 && written.is_none_or(|expired| inserted > expired);
             words[i / 64] |= u64::from(counts) << (i % 64);
+        };
+        match only {
+            None => (0..timestamps.len()).for_each(test),
+            Some(only) => {
+                let first_from = |row| only.partition_point(|it| (*it as usize) < row);
+                for row in &only[first_from(self.base)..first_from(self.base + self.len())] {
+                    test(*row as usize - self.base);
+                }
+            }
         }
+        let mut rows = BitSet::from_words(words, self.len());
         if let Some((field, now)) = field {
             let times = fields::column(&self.scalars, schema, field)?;
             let times = fields::downcast::<Int64Array>(&*times)?;
-            for (i, time) in times.iter().enumerate() {
-                words[i / 64] &= !(u64::from(time.is_some_and(|time| time <= now)) << (i % 64));
+            for i in rows.clone().ones() {
+                if arrow_array::Array::is_valid(times, i) && times.value(i) <= now {
+                    rows.clear(i);
+                }
             }
         }
-        Ok(words)
+        Ok(rows)
     }
 }
 

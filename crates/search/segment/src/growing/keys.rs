@@ -1,7 +1,7 @@
 //! Finds all versions of a row by its key.
 
 use ahash::{HashMap, HashMapExt};
-use holdfast_types::{DataType, Pk, PkList};
+use holdfast_types::{FieldSchema, Pk, PkList, namespace::name_of_key};
 
 use crate::SegmentError;
 
@@ -17,6 +17,10 @@ pub(super) struct KeyMap {
     newest: Newest,
     older: Vec<u32>,
     text_bytes: usize,
+    /// The rows of each namespace, ascending. `None` if the collection has no namespaces.
+    namespaces: Option<HashMap<Box<str>, Vec<u32>>>,
+    /// Memory of `namespaces`, in bytes. An estimate.
+    namespace_bytes: usize,
 }
 
 /// The newest row of each key. Clients choose the keys, so the map uses a keyed hash, but a faster
@@ -28,8 +32,8 @@ enum Newest {
 }
 
 impl KeyMap {
-    pub(super) fn new(key_type: &DataType) -> Self {
-        let newest = if key_type.is_text() {
+    pub(super) fn new(primary: &FieldSchema) -> Self {
+        let newest = if primary.data_type.is_text() {
             Newest::Str(HashMap::new())
         } else {
             Newest::Int(HashMap::new())
@@ -38,6 +42,8 @@ impl KeyMap {
             newest,
             older: Vec::new(),
             text_bytes: 0,
+            namespaces: primary.is_stored_key().then(HashMap::new),
+            namespace_bytes: 0,
         }
     }
 
@@ -66,6 +72,17 @@ impl KeyMap {
             // Cannot happen: `check_kind` refuses other types.
             _ => None,
         };
+        if let (Some(namespaces), PkList::Str(keys)) = (&mut self.namespaces, keys)
+            && let Some(name) = name_of_key(&keys[i])
+        {
+            self.namespace_bytes += 2 * size_of::<u32>();
+            if let Some(rows) = namespaces.get_mut(name) {
+                rows.push(row);
+            } else {
+                self.namespace_bytes += name.len() + 2 * size_of::<(Box<str>, Vec<u32>)>();
+                namespaces.insert(name.into(), vec![row]);
+            }
+        }
         self.older.push(before.unwrap_or(NONE));
         before
     }
@@ -82,11 +99,16 @@ impl KeyMap {
         })
     }
 
+    /// The rows of the namespace with this name, ascending, if it has any.
+    pub(super) fn rows_of_namespace(&self, name: &str) -> Option<&[u32]> {
+        Some(self.namespaces.as_ref()?.get(name)?)
+    }
+
     pub(super) fn bytes(&self) -> usize {
         let table = match &self.newest {
             Newest::Int(map) => map.capacity() * (size_of::<(i64, u32)>() + SLOT_OVERHEAD),
             Newest::Str(map) => map.capacity() * (size_of::<(Box<str>, u32)>() + SLOT_OVERHEAD),
         };
-        table + self.text_bytes + self.older.capacity() * size_of::<u32>()
+        table + self.text_bytes + self.namespace_bytes + self.older.capacity() * size_of::<u32>()
     }
 }

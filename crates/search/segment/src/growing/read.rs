@@ -5,7 +5,7 @@ use std::{borrow::Cow, cell::Cell, ops::Bound, sync::Arc, time::Duration};
 use arrow_array::{ArrayRef, RecordBatch};
 use holdfast_expr::Predicate;
 use holdfast_index::{AllowedRows, BATCH_QUERIES, BitSet, Cancel, Neighbor, TermStatistics};
-use holdfast_types::{FieldId, Pk, PkList, RowIdx, Timestamp, TtlCutoff};
+use holdfast_types::{FieldId, Namespace, Pk, PkList, RowIdx, Timestamp, TtlCutoff};
 
 use super::{GrowingSegment, chunk::Chunk, codes, locate};
 use crate::{
@@ -107,7 +107,8 @@ impl GrowingSegment {
             };
             let passing = column.lists().map_or(bits, |_| &*positions).count();
             total += passing;
-            let codes = (passing >= codes::ROWS_MIN && !is_batch)
+            // Codes would be built for the rows of all namespaces.
+            let codes = (passing >= codes::ROWS_MIN && !is_batch && self.only.is_none())
                 .then(|| chunk.codes(spec))
                 .flatten();
             let base = numbering.add(chunk.base() as u32, column);
@@ -198,8 +199,10 @@ impl GrowingSegment {
             0 => chunk.len(),
             _ => chunk.len() / codes::SPEEDUP,
         });
-        let compared = compared.sum();
-        let rows = state.rows;
+        let (compared, rows) = match &self.only {
+            Some(only) => (only.len(), only.len()),
+            None => (compared.sum(), state.rows),
+        };
         drop(state);
         let filtering = match &spec.filter {
             Some(filter) => filter::cost_for(filter, rows)?,
@@ -222,8 +225,12 @@ impl GrowingSegment {
         for chunk in self.snapshot() {
             // If the field was added after these rows, none of them has a text.
             if let Some(column) = chunk.vectors(spec.field) {
-                let words = chunk.visible(&self.read_schema.get(), spec.at, spec.ttl_before)?;
-                let bits = BitSet::from_words(words, chunk.len());
+                let bits = chunk.visible(
+                    &self.read_schema.get(),
+                    spec.at,
+                    spec.ttl_before,
+                    self.only.as_deref(),
+                )?;
                 let visible = (bits.count() < chunk.len()).then(|| Arc::new(bits));
                 let rows = visible.clone();
                 let count = |terms: &[u32]| column.term_statistics(terms, rows.as_deref(), cancel);
@@ -270,6 +277,10 @@ impl GrowingSegment {
                     });
                 }
             }
+        }
+        if spec.one_per_namespace {
+            found.sort_by(|a, b| a.key.cmp(&b.key));
+            found.dedup_by_key(|row| Namespace::of_key(&row.key));
         }
         let newest = rows::newest_of_each_key(vec![found], spec.limit);
         Ok(newest.into_iter().map(|(_, row)| row).collect())
@@ -327,6 +338,7 @@ impl GrowingSegment {
         }
         Ok(MatchingRows {
             segment: self.id,
+            first_row: 0,
             holder: Holder::StreamNode { shard: self.shard },
             rows,
         })
@@ -387,6 +399,9 @@ impl GrowingSegment {
                 .collect();
             rows.sort_unstable();
             rows.dedup();
+            if let Some(only) = &self.only {
+                rows.retain(|row| only.binary_search(row).is_ok());
+            }
             rows
         });
         (state.chunks.clone(), rows)
@@ -431,28 +446,10 @@ impl GrowingSegment {
         let mut allowed = Vec::with_capacity(chunks.len());
         for chunk in chunks {
             cancel.check()?;
-            let first_from =
-                |row: usize| only.map(|only| only.partition_point(|r| (*r as usize) < row));
-            let start = first_from(chunk.base());
-            if start.is_some() && start == first_from(chunk.base() + chunk.len()) {
+            let mut bits = chunk.visible(&schema, at, ttl_before, only.or(self.only.as_deref()))?;
+            if bits.count() == 0 {
                 continue;
             }
-            let mut words = chunk.visible(&schema, at, ttl_before)?;
-            if let Some((only, start)) = only.zip(start) {
-                let mut kept = vec![0_u64; words.len()];
-                for row in &only[start..] {
-                    let i = *row as usize - chunk.base();
-                    if i >= chunk.len() {
-                        break;
-                    }
-                    kept[i / 64] |= words[i / 64] & 1 << (i % 64);
-                }
-                words = kept;
-            }
-            if words.iter().all(|word| *word == 0) {
-                continue;
-            }
-            let mut bits = BitSet::from_words(words, chunk.len());
             if let Some(filter) = filter {
                 bits = chunk.passing(&schema, filter, &texts, bits, trace, cancel)?;
             }

@@ -22,6 +22,7 @@ use crate::{
         arrow::{ArrowFile, Checksums},
         blocks::damaged,
         keys::Keys,
+        namespaces::Namespaces,
     },
     filter::dictionary::Dictionaries,
     table,
@@ -77,7 +78,9 @@ impl SealedSegment {
     /// `indexes` are the files that are loaded whole. `stats` must match the segment's files; that
     /// is not checked.
     ///
-    /// A segment that is read by ranges can't be merged, and no index can be built from it.
+    /// A segment that is read by ranges can't be merged, and no index can be built from it. If
+    /// `files` has the Namespaces file in place of the Keys file, the segment answers only
+    /// [`Self::in_namespace`] and [`Self::fetch`].
     ///
     /// # Errors
     /// As [`Self::open`].
@@ -121,6 +124,7 @@ impl SealedSegment {
                 return Err(damaged(&other.name, 0, "the segment has this file twice"));
             }
         }
+
         let mut take = |role: FileRole| {
             by_role
                 .remove(&role)
@@ -129,11 +133,20 @@ impl SealedSegment {
         let mut ranged_vectors = HashMap::new();
         let mut ranged_indexes = Vec::new();
         let (scalars, keys, mut stats) = if let Some((heads, stats)) = ranged {
-            let file = take(FileRole::Keys)?;
-            let keys = open_keys(&schema, &file, heads.rows)?;
-            if (&keys.get(0), &keys.get(heads.rows - 1)) != (&stats.pk_min, &stats.pk_max) {
-                return Err(damaged(&file.name, 0, "the keys are of another segment"));
-            }
+            let keys = match (take(FileRole::Keys), take(FileRole::Namespaces)) {
+                (Err(_), Ok(file)) => Keys::unread(
+                    heads.rows,
+                    Namespaces::open(&file.name, &file.bytes, heads.rows)?,
+                ),
+                (file, _) => {
+                    let file = file?;
+                    let keys = open_keys(&schema, &file, heads.rows)?;
+                    if (&keys.get(0), &keys.get(heads.rows - 1)) != (&stats.pk_min, &stats.pk_max) {
+                        return Err(damaged(&file.name, 0, "the keys are of another segment"));
+                    }
+                    keys
+                }
+            };
             ranged_vectors.extend(heads.vectors);
             ranged_indexes = heads.indexes;
             (Scalars::Ranged(heads.columns), keys, stats)

@@ -48,6 +48,7 @@ impl SealedSegment {
         let filter = spec.filter.as_deref()?;
         let schema = self.schema();
         if self.is_read_by_ranges()
+            || self.indexes.is_empty()
             || self.len() < super::plan::FLAT_ROWS
             || self.core.filters.get(filter, schema.version).is_some()
             || self.core.dictionaries.is_build_due(filter, &schema)

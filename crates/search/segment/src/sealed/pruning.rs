@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use super::{Core, SealedSegment};
 use crate::{
     QuerySpec,
+    file::bloom,
     filter::ranges::{self, ValueRange},
 };
 
@@ -31,6 +32,26 @@ impl SealedSegment {
         let schema = self.schema();
         ranges::rules_out(filter, &|field| self.core.known_range(&schema, field))
     }
+
+    /// Whether each segment may have one of the keys whose stable hashes these are. Asks only the Bloom
+    /// filters. `None` stands for a segment that is not open, and may have any key.
+    #[must_use]
+    pub fn may_have_keys(segments: &[Option<&Self>], hashes: &[u64]) -> Vec<bool> {
+        let filters: Vec<&[u8]> = segments
+            .iter()
+            .map(|segment| segment.map_or(&[][..], |it| it.core.keys.bloom()))
+            .collect();
+        let mut answers = vec![false; segments.len()];
+        for hash in hashes {
+            for (answer, may_have) in answers
+                .iter_mut()
+                .zip(bloom::each_may_contain(&filters, *hash))
+            {
+                *answer |= may_have;
+            }
+        }
+        answers
+    }
 }
 
 impl Core {
@@ -47,7 +68,8 @@ impl Core {
     pub(super) fn rules_out_query(&self, spec: &QuerySpec) -> bool {
         let min = &self.stats.pk_min;
         let max = &self.stats.pk_max;
-        let is_outside = |key: Pk| key < *min || key > *max;
+        let is_outside =
+            |key: Pk| key < *min || key > *max || !self.keys.may_contain(key.stable_hash());
         spec.after.as_ref().is_some_and(|after| after >= max)
             || (spec.keys.as_ref()).is_some_and(|keys| keys.iter().all(is_outside))
             || (spec.filter.as_ref()).is_some_and(|filter| self.rules_out(filter))
@@ -55,13 +77,7 @@ impl Core {
 
     fn known_range(&self, schema: &CollectionSchema, field: FieldId) -> Option<Arc<ValueRange>> {
         if field == schema.primary().id {
-            let value = |key: &Pk| match key {
-                Pk::Int(i) => Value::Int(*i),
-                Pk::Str(s) => Value::Str(s.to_string()),
-            };
-            let min = value(&self.stats.pk_min);
-            let max = value(&self.stats.pk_max);
-            return Some(Arc::new(ValueRange::between(min, max)));
+            return Some(key_range(&self.stats.pk_min, &self.stats.pk_max));
         }
         let ranges = self.ranges.0.lock();
         let mut ranges = ranges.iter();
@@ -82,4 +98,20 @@ impl Core {
         ranges.push((field, schema.version, Arc::clone(&range)));
         Some(range)
     }
+}
+
+/// Whether no row can pass the filter if its primary key is between `min` and `max`.
+#[must_use]
+pub fn rules_out_keys(filter: &Predicate, primary: FieldId, min: &Pk, max: &Pk) -> bool {
+    ranges::rules_out(filter, &|field| {
+        (field == primary).then(|| key_range(min, max))
+    })
+}
+
+fn key_range(min: &Pk, max: &Pk) -> Arc<ValueRange> {
+    let value = |key: &Pk| match key {
+        Pk::Int(i) => Value::Int(*i),
+        Pk::Str(s) => Value::Str(s.to_string()),
+    };
+    Arc::new(ValueRange::between(value(min), value(max)))
 }

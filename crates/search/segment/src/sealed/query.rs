@@ -2,9 +2,9 @@
 
 use arrow_array::RecordBatch;
 use holdfast_index::{BitSet, Cancel};
-use holdfast_types::{FieldId, PkList, RowIdx, Timestamp};
+use holdfast_types::{FieldId, Namespace, PkList, RowIdx, Timestamp};
 
-use super::{Prefetch, SealedSegment, scalars::Scalars, visibility::RowSet};
+use super::{Prefetch, SealedSegment, visibility::RowSet};
 use crate::{
     FoundRow, Holder, MatchingRows, QuerySpec, Rows, SegmentError, error::all,
     explain::FilterTrace, filter::TextMatches, table,
@@ -58,7 +58,11 @@ impl SealedSegment {
         let core = &*self.core;
         let mut found: Vec<FoundRow> = Vec::new();
         let limit = spec.limit.unwrap_or(usize::MAX);
+        let mut skipped_until = 0;
         self.each_passing(spec, cancel, &mut |row| {
+            if row < skipped_until {
+                return true;
+            }
             let row = FoundRow {
                 key: core.keys.get(row),
                 ts: Timestamp::default(),
@@ -69,6 +73,11 @@ impl SealedSegment {
                 found.pop();
             } else if found.len() == limit {
                 return false;
+            }
+            if spec.one_per_namespace
+                && let Some(namespace) = Namespace::of_key(&row.key)
+            {
+                skipped_until = core.keys.after(&namespace.end());
             }
             found.push(row);
             true
@@ -135,6 +144,7 @@ impl SealedSegment {
         Ok(MatchingRows {
             segment: self.id(),
             holder: Holder::QueryNode,
+            first_row: self.core.scalars.first_row(),
             rows,
         })
     }
@@ -158,10 +168,7 @@ impl SealedSegment {
     /// The length in bytes of a row's text, if the row was written with that field and the column is mapped.
     #[must_use]
     pub fn text_bytes(&self, row: RowIdx, field: FieldId) -> Option<u64> {
-        match &self.core.scalars {
-            Scalars::Whole(chunks) => table::text_bytes(chunks, field, row.0),
-            Scalars::Ranged(_) => None,
-        }
+        self.core.scalars.text_bytes(field, row.0)
     }
 
     /// Calls `prefetch` with the dense vectors that [`Self::fetch`] will read.

@@ -84,7 +84,7 @@ impl SealedSegment {
     /// Whether reads may fail with [`SegmentError::Missing`].
     #[must_use]
     pub fn is_read_by_ranges(&self) -> bool {
-        matches!(self.core.scalars, Scalars::Ranged(_))
+        self.core.scalars.is_ranged()
     }
 
     /// Splits an exact search over vectors that are read by ranges into row ranges of about `bytes`

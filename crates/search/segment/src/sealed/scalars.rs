@@ -4,11 +4,12 @@ use std::{borrow::Cow, collections::BTreeMap, ops::Range, sync::Arc};
 
 use arrow_array::{Array, ArrayRef, RecordBatch, RecordBatchOptions, UInt64Array, new_empty_array};
 use arrow_schema::{DataType as Arrow, Schema};
-use arrow_select::interleave::interleave;
+use arrow_select::{concat::concat, interleave::interleave};
 use holdfast_expr::{FieldAccess, Predicate};
 use holdfast_index::MissingBlocks;
 use holdfast_types::{CollectionSchema, FieldId, Timestamp, columns, schema::TIMESTAMP_FIELD};
 
+use super::Core;
 use crate::{
     SegmentError,
     error::all,
@@ -28,6 +29,8 @@ pub(super) enum Scalars {
     Whole(Vec<ScalarChunk>),
     /// A file that is read by ranges. All chunks but the last have the same number of rows.
     Ranged(RangedArrow),
+    /// Some rows of another segment, as one chunk.
+    Slice(Arc<Core>, Range<usize>),
 }
 
 /// One record batch of the Columns file.
@@ -57,6 +60,7 @@ impl Scalars {
         match self {
             Self::Whole(chunks) => chunks,
             Self::Ranged(file) => panic!("{} was not opened as a whole", file.name()),
+            Self::Slice(..) => panic!("a slice has no chunks of its own"),
         }
     }
 
@@ -65,7 +69,78 @@ impl Scalars {
         match self {
             Self::Whole(chunks) => chunks.len(),
             Self::Ranged(file) => file.batches.len(),
+            Self::Slice(..) => 1,
         }
+    }
+
+    /// Whether reads may lack blocks.
+    pub(super) fn is_ranged(&self) -> bool {
+        match self {
+            Self::Whole(_) => false,
+            Self::Ranged(_) => true,
+            Self::Slice(of, _) => of.scalars.is_ranged(),
+        }
+    }
+
+    /// The number that the first row has in the file.
+    pub(super) fn first_row(&self) -> u32 {
+        match self {
+            Self::Whole(_) | Self::Ranged(_) => 0,
+            Self::Slice(_, rows) => rows.start as u32,
+        }
+    }
+
+    fn rows_in_file(&self, rows: &[u32]) -> Vec<u32> {
+        rows.iter().map(|row| self.first_row() + row).collect()
+    }
+
+    fn stored_schema(&self) -> &Schema {
+        match self {
+            Self::Whole(chunks) => chunks[0].batch.schema_ref(),
+            Self::Ranged(file) => &file.schema,
+            Self::Slice(of, _) => of.scalars.stored_schema(),
+        }
+    }
+
+    /// The length in bytes of a row's text, if the file is mapped and has that field.
+    pub(super) fn text_bytes(&self, field: FieldId, row: u32) -> Option<u64> {
+        match self {
+            Self::Whole(chunks) => table::text_bytes(chunks, field, row),
+            Self::Ranged(_) => None,
+            Self::Slice(of, _) => of.scalars.text_bytes(field, self.first_row() + row),
+        }
+    }
+
+    /// The values of a field in one or more adjacent rows.
+    pub(super) fn column_of_rows(
+        &self,
+        schema: &CollectionSchema,
+        field: FieldId,
+        rows: Range<usize>,
+    ) -> Result<ArrayRef, SegmentError> {
+        match columns::position(self.stored_schema(), field) {
+            Some(at) => self.array_of_rows(at, rows),
+            None => default_column(schema, field, rows.len()),
+        }
+    }
+
+    /// Adjacent rows of the column at this position. Rows of one mapped chunk are not copied.
+    fn array_of_rows(&self, position: usize, rows: Range<usize>) -> Result<ArrayRef, SegmentError> {
+        let chunk_rows = self.rows_of(0).len();
+        let parts: Vec<ArrayRef> = all((rows.start / chunk_rows..rows.end.div_ceil(chunk_rows))
+            .map(|chunk| {
+                let base = chunk * chunk_rows;
+                let own = rows.start.saturating_sub(base)..chunk_rows.min(rows.end - base);
+                match self {
+                    Self::Ranged(file) => file.read(layout(file, chunk, position), &[own]),
+                    Self::Whole(_) | Self::Slice(..) => {
+                        Ok(self.arrays(chunk, &[position])?[0].slice(own.start, own.len()))
+                    }
+                }
+            }))?;
+        Ok(concat(
+            &parts.iter().map(|part| &**part).collect::<Vec<_>>(),
+        )?)
     }
 
     /// The rows of a chunk.
@@ -73,6 +148,7 @@ impl Scalars {
         let (base, rows) = match self {
             Self::Whole(chunks) => (chunks[chunk].base, chunks[chunk].batch.num_rows()),
             Self::Ranged(file) => (chunk * file.batches[0].rows, file.batches[chunk].rows),
+            Self::Slice(_, rows) => (0, rows.len()),
         };
         base..base + rows
     }
@@ -103,10 +179,7 @@ impl Scalars {
         chunk: usize,
         mut accesses: Vec<&FieldAccess>,
     ) -> Result<RecordBatch, SegmentError> {
-        let stored: &Schema = match self {
-            Self::Whole(chunks) => chunks[chunk].batch.schema_ref(),
-            Self::Ranged(file) => &file.schema,
-        };
+        let stored = self.stored_schema();
         accesses.sort_by_key(|access| access.field);
         let fields: Vec<FieldColumns<'_>> = accesses
             .chunk_by(|a, b| a.field == b.field)
@@ -135,6 +208,11 @@ impl Scalars {
                 return Ok(positions.iter().map(column).collect());
             }
             Self::Ranged(file) => file,
+            Self::Slice(of, rows) => {
+                return all(positions
+                    .iter()
+                    .map(|at| of.scalars.array_of_rows(*at, rows.clone())));
+            }
         };
         let layouts = |chunk: usize| positions.iter().map(move |at| layout(file, chunk, *at));
         all(layouts(chunk).map(|array| read_whole(file, array))).map_err(|error| {
@@ -162,6 +240,11 @@ impl Scalars {
                 let column = |chunk: &ScalarChunk| fields::column(&chunk.batch, schema, field);
                 chunks.iter().map(column).collect()
             }
+            Self::Slice(of, rows) => Ok(vec![of.scalars.column_of_rows(
+                schema,
+                field,
+                rows.clone(),
+            )?]),
             Self::Ranged(file) => {
                 let place = columns::position(&file.schema, field);
                 all(file.batches.iter().map(|batch| match place {
@@ -193,6 +276,7 @@ impl Scalars {
     ) -> Result<ArrayRef, SegmentError> {
         match self {
             Self::Whole(chunks) => table::gather(chunks, schema, field, rows),
+            Self::Slice(of, _) => of.scalars.gather(schema, field, &self.rows_in_file(rows)),
             Self::Ranged(file) => match columns::position(&file.schema, field) {
                 Some(at) => gather(file, at, rows),
                 None => default_column(schema, field, rows.len()),
@@ -202,6 +286,9 @@ impl Scalars {
 
     /// Returns the timestamps of `rows`, which must exist.
     pub(super) fn timestamps(&self, rows: &[u32]) -> Result<Vec<Timestamp>, SegmentError> {
+        if let Self::Slice(of, _) = self {
+            return of.scalars.timestamps(&self.rows_in_file(rows));
+        }
         let Self::Ranged(file) = self else {
             return Ok(rows.iter().map(|r| self.timestamp(*r as usize)).collect());
         };
@@ -239,6 +326,9 @@ impl Scalars {
     /// The blocks that are read first for a field of a row. Empty unless the file is read by
     /// ranges.
     pub(super) fn blocks_of_row(&self, field: FieldId, row: u32) -> MissingBlocks {
+        if let Self::Slice(of, _) = self {
+            return of.scalars.blocks_of_row(field, self.first_row() + row);
+        }
         let Self::Ranged(file) = self else {
             return MissingBlocks::default();
         };
@@ -252,7 +342,7 @@ impl Scalars {
     /// Where a field is in each chunk. Empty if the file is mapped, or is older than the field.
     fn layouts(&self, field: FieldId) -> impl Iterator<Item = &ArrayLayout> {
         let column = match self {
-            Self::Whole(_) => None,
+            Self::Whole(_) | Self::Slice(..) => None,
             Self::Ranged(file) => columns::position(&file.schema, field).map(|at| (file, at)),
         };
         let column = column.into_iter();

@@ -8,10 +8,19 @@ use std::{
 
 use arrow_array::UInt64Array;
 use holdfast_index::BitSet;
-use holdfast_types::{Timestamp, TtlCutoff, schema::TIMESTAMP_FIELD};
+use holdfast_types::{
+    Namespace, Pk, PkList, Timestamp, TtlCutoff, namespace::name_of_key, schema::TIMESTAMP_FIELD,
+};
 
 use super::Core;
-use crate::{SegmentError, SegmentStats, fields::downcast};
+use crate::{
+    SegmentError, SegmentStats,
+    fields::downcast,
+    file::{
+        keys::{Keys, ONLY_SLICES},
+        namespaces::Namespaces,
+    },
+};
 
 /// With this many versions or more, a delete of a key resumes where the last one stopped.
 const MANY_VERSIONS: usize = 8;
@@ -29,6 +38,10 @@ pub(super) struct Deletes {
     /// Deferred deletes. Each applies only if its row is older, and the row's timestamp has not
     /// been read yet.
     undecided: BTreeSet<(u32, Timestamp)>,
+    /// The deletes of a segment whose keys were not read. Each slice finds the rows of its own.
+    by_key: BTreeSet<(Pk, Timestamp)>,
+    /// Memory of `by_key`, in bytes.
+    by_key_bytes: usize,
 }
 
 /// A set of rows.
@@ -74,6 +87,8 @@ impl Deletes {
             live: Arc::new(live),
             progress: HashMap::new(),
             undecided: BTreeSet::new(),
+            by_key: BTreeSet::new(),
+            by_key_bytes: 0,
         }
     }
 
@@ -86,6 +101,7 @@ impl Deletes {
         (self.by_row.capacity() + self.progress.capacity()) * 26
             + (self.by_time.len() + self.undecided.len()) * 32
             + self.live.len() / 8
+            + self.by_key_bytes
     }
 
     pub(super) fn deleted(&self, row: u32) -> Option<Timestamp> {
@@ -138,6 +154,49 @@ impl Deletes {
         0
     }
 
+    /// Keeps the deletes of those stored keys whose namespaces have rows in the segment.
+    pub(super) fn delete_later(&mut self, keys: &PkList, ts: Timestamp, namespaces: &Namespaces) {
+        let PkList::Str(keys) = keys else { return };
+        for key in keys {
+            let has_rows = name_of_key(key).is_some_and(|name| !namespaces.rows(name).is_empty());
+            if has_rows && self.by_key.insert((Pk::Str(key.clone()), ts)) {
+                self.by_key_bytes += key.len() + 2 * size_of::<(Pk, Timestamp)>();
+            }
+        }
+    }
+
+    /// The deletes of a namespace's `rows`, numbered from the first of them. `keys` are the keys of those rows.
+    pub(super) fn of_slice(
+        &self,
+        namespace: &Namespace,
+        rows: Range<usize>,
+        keys: &Keys,
+        stats: &SegmentStats,
+    ) -> Self {
+        let first = rows.start as u32;
+        let end = rows.end as u32;
+        let dead = (first..end).filter(|row| !self.live.get(*row as usize));
+        let dead = dead.filter_map(|row| Some((row - first, self.deleted(row)?)));
+        let mut slice = Self::new(rows.len(), dead.collect());
+        let undecided = self
+            .undecided
+            .range((first, Timestamp::ZERO)..(end, Timestamp::ZERO));
+        slice
+            .undecided
+            .extend(undecided.map(|(row, ts)| (row - first, *ts)));
+        for (key, ts) in self
+            .by_key
+            .range((keys.get(0), Timestamp::ZERO)..)
+            .take_while(|(key, _)| namespace.contains(key))
+        {
+            let versions = keys.rows(key);
+            if !versions.is_empty() {
+                slice.delete_by_range(versions, *ts, stats);
+            }
+        }
+        slice
+    }
+
     /// Marks a row as deleted at `ts`, unless it was deleted earlier. Returns whether it was not
     /// deleted before.
     fn delete(&mut self, row: u32, ts: Timestamp) -> bool {
@@ -166,6 +225,9 @@ impl Core {
         at: Timestamp,
         ttl_before: Option<TtlCutoff>,
     ) -> Result<RowSet, SegmentError> {
+        if self.keys.only_namespaces().is_some() {
+            return Err(SegmentError::Internal(ONLY_SLICES.to_owned()));
+        }
         let TtlCutoff { written, field } = ttl_before.unwrap_or_default();
         let visible = self.visible_after(at, written)?;
         let Some((field, now)) = field else {

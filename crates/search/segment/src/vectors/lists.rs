@@ -74,6 +74,16 @@ impl Lists {
         offsets.partition_point(|start| *start as usize <= element) - 1
     }
 
+    /// The lists of adjacent rows, and the range of their elements.
+    pub(super) fn slice(&self, rows: Range<usize>) -> Result<(Self, Range<usize>), SegmentError> {
+        let nulls = self.nulls().map(|all| all.slice(rows.start, rows.len()));
+        let lists = Self::new(&self.offsets[rows.start..=rows.end], nulls.as_ref())?;
+        Ok((
+            lists,
+            self.offsets[rows.start] as usize..self.offsets[rows.end] as usize,
+        ))
+    }
+
     /// The elements of a row. `None` if it is null, or does not exist.
     pub(super) fn get(&self, row: usize) -> Option<Range<usize>> {
         let is_there = row < self.rows() && self.nulls().is_none_or(|nulls| nulls.is_valid(row));

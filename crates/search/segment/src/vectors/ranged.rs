@@ -7,8 +7,8 @@ use std::{ops::Range, sync::Arc};
 
 use arrow_array::{ArrayRef, UInt32Array, cast::AsArray, new_empty_array, types::UInt32Type};
 use holdfast_index::{
-    AllowedRows, Cancel, ListQuery, MissingBlocks, Neighbor, QueryVector, RangedFile,
-    exact_distances,
+    AllowedRows, BitSet, Cancel, ListQuery, MissingBlocks, Neighbor, QueryVector, RangedFile,
+    TermStatistics, exact_distances,
 };
 use holdfast_types::{FieldSchema, Metric, columns};
 
@@ -29,7 +29,9 @@ const WINDOW_BYTES: usize = 1 << 20;
 /// The file of a vector field.
 #[derive(Debug)]
 pub(super) struct RangedVectors {
-    file: RangedArrow,
+    file: Arc<RangedArrow>,
+    /// The positions in the file of the vectors that this column has.
+    positions: Range<usize>,
     /// The index of the vector column in the file's only record batch.
     column: usize,
     /// The field's schema. For an array of vectors, the schema of its elements.
@@ -38,7 +40,46 @@ pub(super) struct RangedVectors {
 
 impl RangedVectors {
     pub(super) fn len(&self) -> usize {
-        self.layout().len()
+        self.positions.len()
+    }
+
+    /// The vectors at these positions.
+    pub(super) fn slice(&self, positions: Range<usize>) -> Self {
+        Self {
+            file: Arc::clone(&self.file),
+            positions: self.in_file(positions),
+            column: self.column,
+            field: self.field.clone(),
+        }
+    }
+
+    fn in_file(&self, positions: Range<usize>) -> Range<usize> {
+        self.positions.start + positions.start..self.positions.start + positions.end
+    }
+
+    /// The blocks that are read first for the vectors at these positions.
+    fn blocks_of(&self, positions: Range<usize>) -> MissingBlocks {
+        self.file
+            .blocks_of_rows(self.layout(), self.in_file(positions))
+    }
+
+    /// As [`VectorColumn::term_statistics`], but with positions in place of rows.
+    pub(super) fn term_statistics(
+        &self,
+        terms: &[u32],
+        visible: Option<&BitSet>,
+        cancel: &Cancel,
+    ) -> Result<TermStatistics, SegmentError> {
+        let positions: Vec<u32> = (0..self.len() as u32)
+            .filter(|at| visible.is_none_or(|bits| bits.get(*at as usize)))
+            .collect();
+        let mut sum = TermStatistics::of_no_rows(terms.len());
+        for part in self.in_windows(&positions, |_, vectors| {
+            vectors.term_statistics(terms, None, cancel)
+        })? {
+            sum.add(&part);
+        }
+        Ok(sum)
     }
 
     fn layout(&self) -> &ArrayLayout {
@@ -48,12 +89,13 @@ impl RangedVectors {
 
     /// Reads the position ranges `runs`, concatenated into one array.
     pub(super) fn read_runs(&self, runs: &[Range<usize>]) -> Result<ArrayRef, SegmentError> {
-        self.file.read(self.layout(), runs)
+        let runs: Vec<_> = runs.iter().map(|run| self.in_file(run.clone())).collect();
+        self.file.read(self.layout(), &runs)
     }
 
     /// The number of vectors that take about this many bytes.
     fn vectors_in(&self, bytes: usize) -> usize {
-        let each = self.layout().bytes() / self.len().max(1);
+        let each = self.layout().bytes() / self.layout().len().max(1);
         (bytes / each.max(1)).max(1)
     }
 
@@ -166,7 +208,8 @@ impl VectorColumn {
             None => (field.clone(), len),
         };
         let ranged = RangedVectors {
-            file,
+            positions: 0..layout.elements().unwrap_or(layout).len(),
+            file: Arc::new(file),
             column,
             field,
         };
@@ -228,13 +271,19 @@ impl VectorColumn {
     /// The blocks of all vectors. Empty unless the column is read by ranges.
     pub(crate) fn blocks(&self) -> MissingBlocks {
         let ranged = self.ranged.as_ref();
-        ranged.map_or_else(MissingBlocks::default, |r| r.file.blocks_of(r.layout()))
+        ranged.map_or_else(MissingBlocks::default, |ranged| {
+            if ranged.len() == ranged.layout().len() {
+                ranged.file.blocks_of(ranged.layout())
+            } else {
+                ranged.blocks_of(0..ranged.len())
+            }
+        })
     }
 
     /// The blocks with the dense vector of a row. Empty unless the column is read by ranges.
     pub(crate) fn blocks_of_row(&self, row: u32) -> MissingBlocks {
         match (&self.ranged, self.position(row).map(|at| at as usize)) {
-            (Some(ranged), Some(at)) => ranged.file.blocks_of_rows(ranged.layout(), at..at + 1),
+            (Some(ranged), Some(at)) => ranged.blocks_of(at..at + 1),
             _ => MissingBlocks::default(),
         }
     }
@@ -245,7 +294,7 @@ impl VectorColumn {
         match (&self.ranged, self.lists()) {
             (Some(ranged), Some(lists)) => {
                 let elements = lists.get(row as usize).unwrap_or_default();
-                ranged.file.blocks_of_rows(ranged.layout(), elements)
+                ranged.blocks_of(elements)
             }
             _ => self.blocks_of_row(row),
         }

@@ -82,6 +82,7 @@ async fn rows_are_fetched_from_every_owner_of_a_part_of_the_view() {
             shards: shards.into(),
             partitions: None,
             allows_standby: false,
+            namespace: None,
         },
         rows: vec![RowRef {
             segment: fresh[0].id,
@@ -191,6 +192,7 @@ async fn a_replaced_owner_answers_no_read_of_records_that_it_lacks() {
             shards: [shard].into(),
             partitions: None,
             allows_standby: false,
+            namespace: None,
         },
         segment_filter: SegmentFilter::default(),
         spec: Arc::new(QuerySpec {
@@ -201,6 +203,7 @@ async fn a_replaced_owner_answers_no_read_of_records_that_it_lacks() {
             after: None,
             at: point.ts,
             ttl_before: None,
+            one_per_namespace: false,
         }),
         bytes_max: None,
     };

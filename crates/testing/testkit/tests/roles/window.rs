@@ -22,8 +22,7 @@ use holdfast_coordinator::{CoordinatorService, RecoveryOptions};
 use holdfast_meta::{CollectionMeta, DEFAULT_DATABASE};
 use holdfast_node_api::{Coordinator, StreamNode, coordinator::CollectionName};
 use holdfast_runtime::{Clock, MemoryBudget, Shutdown};
-use holdfast_storage::archive::Archive;
-use holdfast_storage::timeline::Timeline;
+use holdfast_storage::{archive::Archive, timeline::Timeline};
 use holdfast_testkit::{Change, Fleet, Model, Rig, Settings, rows, until};
 use holdfast_types::{
     ChannelId, Code, CollectionId, Epoch, Failure, Timestamp,
@@ -200,7 +199,7 @@ impl World {
             },
         };
         let options = holdfast_coordinator::Options {
-            erase_after: Duration::from_secs(10 * 365 * 24 * 3_600),
+            erase_after: Some(Duration::from_secs(10 * 365 * 24 * 3_600)),
             gc_grace: Duration::from_secs(1),
             ..holdfast_coordinator::Options::default()
         };

@@ -212,6 +212,7 @@ fn view() -> impl Strategy<Value = ReadView> {
             shards: shards.into(),
             partitions: partitions.map(Into::into),
             allows_standby: false,
+            namespace: None,
         }
     })
 }
@@ -417,6 +418,7 @@ pub(crate) fn query() -> impl Strategy<Value = NodeQuery> {
             after,
             at,
             ttl_before,
+            one_per_namespace: false,
         },
     );
     let query = (view(), segment_filter(), spec, option::of(any::<u64>()));
@@ -619,6 +621,7 @@ pub(crate) fn compaction_job() -> impl Strategy<Value = CompactionJob> {
             drop_deleted_before,
             expired_before,
             retires_sources: false,
+            division: None,
         },
     )
 }

@@ -81,6 +81,15 @@ async fn a_replica_of_several_nodes_is_read_only_where_the_segments_are() {
         assert_eq!(world.count_in(view).await, Ok(rows));
         assert_eq!(asked(&world).iter().sum::<usize>(), 1);
     }
+    let namespace = Some(holdfast_types::Namespace::new("acme").unwrap());
+    world
+        .count_in(ReadView {
+            namespace,
+            ..world.view()
+        })
+        .await
+        .unwrap();
+    assert_eq!(asked(&world).iter().sum::<usize>(), 1);
     for node in &world.nodes[1..] {
         node.set(Behavior::Fails(Code::Unavailable));
         read(&world, 2).await;

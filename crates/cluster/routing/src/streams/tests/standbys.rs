@@ -38,6 +38,7 @@ async fn count(world: &World) -> Result<u64, Failure> {
             after: None,
             at: Timestamp(1),
             ttl_before: None,
+            one_per_namespace: false,
         }),
         bytes_max: None,
     };

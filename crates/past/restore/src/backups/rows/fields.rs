@@ -5,7 +5,7 @@ use std::{collections::HashMap, sync::Arc};
 use arrow_array::{ArrayRef, RecordBatch};
 use arrow_select::interleave::interleave;
 use holdfast_index::Cancel;
-use holdfast_meta::CollectionMeta;
+use holdfast_meta::{CollectionMeta, property::NAMESPACE_SHARDING};
 use holdfast_segment::{default_column, function_output};
 use holdfast_types::{CollectionSchema, Failure, FieldId, FieldSchema, columns};
 
@@ -40,6 +40,17 @@ impl FieldMap {
         if then.shards.len() != today.shards.len() {
             return Err(refused("another number of shards"));
         }
+        if old.has_namespaces() != new.has_namespaces() {
+            return Err(refused("another value of enable_namespace"));
+        }
+        if new.has_namespaces() {
+            if old.client_primary().name != new.client_primary().name {
+                return Err(refused("another primary key"));
+            }
+            if then.shards_by_namespace() != today.shards_by_namespace() {
+                return Err(refused(&format!("another value of {NAMESPACE_SHARDING}")));
+            }
+        }
         if key(old) != key(new) {
             return Err(refused("another partition key"));
         }
@@ -55,7 +66,8 @@ impl FieldMap {
                 && new.function_of(is.id).is_none()
                 && siblings.all(|sibling| earlier(sibling).is_none());
             match earlier(is) {
-                Some(was) if fits(was, is) => shared.push((was.id, is.id)),
+                // Stored keys fit if the client's keys do.
+                Some(was) if is.is_stored_key() || fits(was, is) => shared.push((was.id, is.id)),
                 Some(_) => return Err(refused(&format!("another type for field {}", is.name))),
                 None if may_be_absent => {}
                 None => return Err(refused(&format!("the required field {}", is.name))),

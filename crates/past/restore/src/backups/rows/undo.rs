@@ -17,7 +17,7 @@ use holdfast_node_api::coordinator::CollectionName;
 use holdfast_runtime::CpuPool;
 use holdfast_segment::{QuerySpec, Rows};
 use holdfast_types::{
-    ChannelId, Code, Failure, PartitionId, Pk, Timestamp,
+    ChannelId, Code, Failure, Namespace, PartitionId, Pk, Timestamp,
     backup::{BackupReport, RestoredRows, UndoDelete},
     columns,
 };
@@ -35,6 +35,7 @@ const CONFLICTS_MAX: u32 = 32;
 struct Undo<'u> {
     service: &'u RestoreService,
     today: Arc<CollectionMeta>,
+    namespace: Option<Namespace>,
     deleted: BTreeMap<ChannelId, DeletedKeys>,
     is_dry_run: bool,
     throttle: Throttle<'u>,
@@ -57,6 +58,7 @@ impl RestoreService {
             collection: task.collection.clone(),
         };
         let today = self.resolve(&name)?;
+        let namespace = self.namespace_in(&today, task.namespace.as_deref()).await?;
         let id = task.id;
         if today.created > id.first {
             return Err(Failure::invalid(format!(
@@ -70,14 +72,18 @@ impl RestoreService {
         let channels: BTreeSet<ChannelId> = today.shards.iter().copied().collect();
         for channel in channels {
             let keys = Box::pin(self.keys_of_delete(&today, channel, id)).await?;
-            for ((moment, shard), keys) in keys.grouped(&today) {
-                moments.entry(moment).or_default().push((shard, keys));
+            for ((moment, shard), mut keys) in keys.grouped(&today) {
+                keys.retain(|key| namespace.as_ref().is_none_or(|it| it.contains(key)));
+                if !keys.is_empty() {
+                    moments.entry(moment).or_default().push((shard, keys));
+                }
             }
             deleted.insert(channel, keys);
         }
         if moments.is_empty() {
+            let within = namespace.map_or("", |_| " in this namespace");
             return Err(Failure::invalid(format!(
-                "collection {} has no delete {id}: `holdfast history` shows its deletes",
+                "collection {} has no delete {id}{within}: `holdfast history` shows its deletes",
                 today.name
             )));
         }
@@ -89,6 +95,7 @@ impl RestoreService {
         let mut undo = Undo {
             service: self,
             today,
+            namespace,
             deleted,
             is_dry_run: task.is_dry_run,
             throttle: Throttle {
@@ -163,7 +170,7 @@ impl Undo<'_> {
             .map(|is| is.id);
         let expired = today.expired(|age| service.parts.clock.unix_ms_ago(age));
         let segments = service
-            .open_rows(then, shard, partition, &self.pool)
+            .open_rows(then, shard, partition, self.namespace.as_ref(), &self.pool)
             .await?;
         while !keys.is_empty() && !segments.is_empty() {
             let asked = &keys[..keys.len().min(PAGE_ROWS)];
@@ -176,6 +183,7 @@ impl Undo<'_> {
                 // An export has only the rows of its moment.
                 at: self.deleted_on(shard).read_until,
                 ttl_before: expired.filter(|_| fields.had_expiry(&today)),
+                one_per_namespace: false,
             };
             let rows = service
                 .read_page(spec, &then.meta, &segments, &self.pool)

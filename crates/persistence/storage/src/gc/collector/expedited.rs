@@ -5,14 +5,14 @@
 
 use std::{collections::HashSet, time::Duration};
 
-use futures::TryStreamExt;
+use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_types::{Code, Coded, CollectionId};
 
-use super::{Collector, Now};
+use super::{Collector, Now, listing::Scope, marks::Fingerprint};
 use crate::{
-    ObjectPath, StorageError,
+    ObjectInfo, ObjectPath, StorageError,
     gc::{Condemned, plan},
-    manifests::LoadError,
+    manifests::{BULK_READS, LoadError},
     paths::ObjectName,
 };
 
@@ -56,17 +56,19 @@ impl Collector {
         read_grace: Duration,
     ) -> Result<Reclaimed, LoadError> {
         self.released.extend(self.pins.begin_pass());
-        let mut objects = self.list(now).await?;
+        // Do this before gathering the evidence, so that the evidence includes every later commit.
+        let mut replaced = self.replaced_files().await?;
+        let marks = self.mark(now, read_grace).await?;
+        let mut objects = self
+            .list(now, &marks, Scope::AllAnd(&replaced))
+            .await?
+            .objects;
         objects.retain(|object| match object.path.name() {
             ObjectName::Dropped { collection } => dropped.contains(&collection),
             _ => true,
         });
-        // Do this before gathering the evidence, so that the evidence includes every later commit.
-        let mut replaced = self.replaced_files().await?;
-        let (evidence, _) = self.evidence(&objects, now, read_grace).await?;
-        for path in self.pins.during_pass() {
-            replaced.remove(&path);
-        }
+        let (evidence, _) = self.evidence(&objects, marks).await?;
+        replaced.retain(|path| !self.pins.held_during_pass(path));
         let mut waiting = 0;
         for object in &mut objects {
             let name = object.path.name();
@@ -103,25 +105,45 @@ impl Collector {
     /// Returns the files that an earlier manifest version names, but no shard's newest manifest
     /// does.
     async fn replaced_files(&self) -> Result<HashSet<ObjectPath>, LoadError> {
-        let mut replaced = HashSet::new();
-        let mut live = HashSet::new();
-        for (_, newest) in self.manifests.pointers().await? {
-            let mut next = Some(newest.clone());
-            while let Some(object) = next {
-                let manifest = match self.manifests.manifest(&object).await {
-                    Err(LoadError::Storage(StorageError::NotFound { .. })) => break,
-                    Err(error) if error.code() == Code::Corrupt => break,
-                    read => read?,
-                };
-                let files = if object == newest {
-                    &mut live
-                } else {
-                    &mut replaced
-                };
-                files.extend(manifest.paths().cloned());
-                next = manifest.previous.as_ref().map(|it| it.object.clone());
-            }
+        let mut replaced: HashSet<ObjectPath> = HashSet::new();
+        let mut live: HashSet<Fingerprint> = HashSet::new();
+        let pointers = self.manifests.pointers().await?;
+        let reads = stream::iter(pointers).map(move |(_, newest)| self.files_of_versions(newest));
+        let mut reads = reads.buffer_unordered(BULK_READS).boxed();
+        while let Some((newest, earlier)) = reads.try_next().await? {
+            live.extend(newest);
+            replaced.extend(earlier);
         }
-        Ok(&replaced - &live)
+        replaced.retain(|path| !live.contains(&Fingerprint::of(path)));
+        Ok(replaced)
+    }
+
+    /// Returns the files of a shard's newest manifest, and those that only earlier versions name.
+    async fn files_of_versions(
+        &self,
+        newest: ObjectInfo,
+    ) -> Result<(HashSet<Fingerprint>, HashSet<ObjectPath>), LoadError> {
+        let mut live = HashSet::new();
+        let mut replaced = HashSet::new();
+        let mut next = Some(newest.clone());
+        while let Some(object) = next {
+            let manifest = match self.manifests.manifest_in_bulk(&object).await {
+                Err(LoadError::Storage(StorageError::NotFound { .. })) => break,
+                Err(error) if error.code() == Code::Corrupt => break,
+                read => read?,
+            };
+            if object == newest {
+                live.extend(manifest.paths().map(Fingerprint::of));
+            } else {
+                replaced.extend(
+                    manifest
+                        .paths()
+                        .filter(|path| !live.contains(&Fingerprint::of(path)))
+                        .cloned(),
+                );
+            }
+            next = manifest.previous.as_ref().map(|it| it.object.clone());
+        }
+        Ok((live, replaced))
     }
 }

@@ -1,11 +1,36 @@
 //! Measures what the objects of shards are kept for.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
-use holdfast_types::{Code, Coded, Timestamp};
+use futures::{StreamExt, TryStreamExt};
+use holdfast_types::{Code, Coded, ShardId, Timestamp};
 
-use super::{Collector, Now};
-use crate::{Manifest, ObjectPath, manifests::LoadError, space::Usage};
+use super::{Collector, listing::all_objects, marks::Fingerprint};
+use crate::{Manifest, ObjectPath, imported, manifests::LoadError, space::Usage};
+
+/// The sizes of the objects of a listing, mostly without their names.
+#[derive(Debug, Default)]
+pub(super) struct Sizes {
+    by_shard: HashMap<Option<ShardId>, Vec<(Fingerprint, u64)>>,
+    /// The imported files, whose names tell whether a replay needs them.
+    imported: Vec<ObjectPath>,
+}
+
+impl Sizes {
+    pub(super) fn add(&mut self, path: &ObjectPath, size: u64) {
+        let of_shard = self.by_shard.entry(path.name().shard()).or_default();
+        of_shard.push((Fingerprint::of(path), size));
+        if imported::written_after(path).is_some() {
+            self.imported.push(path.clone());
+        }
+    }
+
+    pub(super) fn remove(&mut self, deleted: &HashSet<Fingerprint>) {
+        for of_shard in self.by_shard.values_mut() {
+            of_shard.retain(|(object, _)| !deleted.contains(object));
+        }
+    }
+}
 
 impl Collector {
     /// Measures the objects of shards by purpose. `window` maps each object that a base needs to
@@ -16,19 +41,24 @@ impl Collector {
     /// A store is unreachable.
     pub async fn measure(
         &mut self,
-        now: Now,
         backups: &[ObjectPath],
         window: &mut HashMap<ObjectPath, (u64, Timestamp)>,
     ) -> Result<Usage, LoadError> {
         if self.sizes.is_none() || self.manifests.store().is_local() {
-            let listed = self.list(now).await?;
-            self.sizes = Some(listed.into_iter().map(|it| (it.path, it.size)).collect());
+            let mut sizes = Sizes::default();
+            let mut listed = all_objects(self.manifests.store());
+            while let Some(object) = listed.try_next().await? {
+                sizes.add(&object.path, object.size);
+            }
+            self.sizes = Some(sizes);
         }
-        let mut left = self.sizes.clone().unwrap_or_default();
+        let sizes = &*self.sizes.get_or_insert_default();
         let mut usage = Usage::default();
-        let mut live = HashMap::new();
-        for (shard, newest) in self.manifests.pointers().await? {
-            match self.manifests.manifest(&newest).await {
+        let mut live = HashSet::new();
+        let pointers = self.manifests.pointers().await?;
+        let mut reads = self.manifests.read_each(pointers);
+        while let Some((shard, newest, read)) = reads.next().await {
+            match read {
                 Ok(manifest) => {
                     let (bytes, rows) = usage.collections.entry(shard.collection).or_default();
                     *bytes += manifest.objects().map(|it| it.size).sum::<u64>();
@@ -39,26 +69,36 @@ impl Collector {
                         .sum::<u64>();
                     let objects = manifest.objects().chain([&newest]);
                     // Branches share files.
-                    let own = objects.filter(|it| live.insert(it.path.clone(), it.size).is_none());
-                    usage.dead_rows += dead_share(&manifest, own.map(|it| it.size).sum());
+                    let own = objects.filter(|it| live.insert(Fingerprint::of(&it.path)));
+                    let own: u64 = own.map(|it| it.size).sum();
+                    usage.live += own;
+                    usage.dead_rows += dead_share(&manifest, own);
                 }
                 // Nothing of such a shard is collected.
                 Err(error) if error.code() == Code::Corrupt => {
-                    live.extend(left.extract_if(|path, _| path.name().shard() == Some(shard)));
+                    let objects = sizes.by_shard.get(&Some(shard)).into_iter().flatten();
+                    let own = objects.filter(|(object, _)| live.insert(*object));
+                    usage.live += own.map(|(_, size)| size).sum::<u64>();
                 }
                 Err(error) => return Err(error),
             }
         }
-        usage.live = live.values().sum::<u64>().saturating_sub(usage.dead_rows);
-        left.retain(|path, _| !live.contains_key(path));
-        window.retain(|path, _| !live.contains_key(path));
+        usage.live = usage.live.saturating_sub(usage.dead_rows);
+        window.retain(|path, _| !live.contains(&Fingerprint::of(path)));
+        let mut counted = live;
+        counted.extend(window.keys().map(Fingerprint::of));
         for path in backups {
-            let in_window = window.remove(path).map(|(size, _)| size);
-            usage.backups += left.remove(path).or(in_window).unwrap_or(0);
+            usage.backups += window.remove(path).map_or(0, |(size, _)| size);
         }
         usage.window = window.values().map(|(size, _)| size).sum();
-        for (path, size) in left.iter().filter(|(path, _)| !window.contains_key(*path)) {
-            if self.window.need(path) {
+        let backups: HashSet<_> = backups.iter().map(Fingerprint::of).collect();
+        let replayed = sizes.imported.iter().filter(|path| self.window.need(path));
+        let replayed: HashSet<_> = replayed.map(Fingerprint::of).collect();
+        let listed = sizes.by_shard.values().flatten();
+        for (object, size) in listed.filter(|(object, _)| !counted.contains(object)) {
+            if backups.contains(object) {
+                usage.backups += size;
+            } else if replayed.contains(object) {
                 usage.window += size;
             } else {
                 usage.garbage += size;

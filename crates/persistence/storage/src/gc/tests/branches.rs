@@ -118,7 +118,8 @@ fn what_was_unpinned_during_a_pass_counts_as_pinned() {
     let pin = pins.objects(vec![file(2)]);
     pins.begin_pass();
     drop(pin);
-    assert_eq!(pins.during_pass(), [file(2)]);
+    assert!(!pins.held_during_pass(&file(1)));
+    assert!(pins.held_during_pass(&file(2)));
     pins.begin_pass();
-    assert_eq!(pins.during_pass().len(), 0);
+    assert!(!pins.held_during_pass(&file(2)));
 }

@@ -5,6 +5,7 @@ use crate::{
     merge_plans::tests::LATE,
     tests::fixtures::{SHARD, VEC, manifest, segment},
 };
+use holdfast_types::PartitionId;
 
 const MB: u64 = 1 << 20;
 const RANGES: Goal = Goal::Ranges { rows_max: u64::MAX };

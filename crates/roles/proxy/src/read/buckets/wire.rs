@@ -44,7 +44,7 @@ pub(super) async fn answer(
         aggregation: Arc::clone(aggregation),
         score: move |distance| plan.score(distance),
     };
-    let primary = view.meta.schema.primary();
+    let primary = view.meta.schema.client_primary();
     let mut data = SearchResultData {
         num_queries: queries.len() as i64,
         topks: vec![0; queries.len()],

@@ -160,6 +160,7 @@ async fn many_rows_are_deleted_in_batches() {
         proxy: &world.proxy,
         meta: &world.meta,
         partitions: None,
+        namespace: None,
         filter,
         batch_rows: 20,
     };
@@ -256,6 +257,7 @@ async fn a_failure_says_how_many_rows_were_deleted() {
         proxy: &world.proxy,
         meta: &world.meta,
         partitions: None,
+        namespace: None,
         filter,
         batch_rows: 40,
     };

@@ -121,7 +121,9 @@ async fn a_write_that_may_not_wait_for_a_model_is_refused_before_it_queues() {
     let notes = notes(key(field("id", DataType::Int64)), text("text"));
     let World { proxy, meta, .. } = world(Setup::of(notes)).await;
     let data = vec![longs("id", [1]), texts("text", &["red"])];
-    let given = read_columns(&proxy, &meta, data, 1, false).await.unwrap();
+    let given = read_columns(&proxy, &meta, None, data, 1, false)
+        .await
+        .unwrap();
     let budget = &proxy.budget;
     let kind = MemoryKind::Incoming;
     let _other_write = proxy.model_waits.admit(budget, kind).unwrap();

@@ -8,7 +8,7 @@ use holdfast_proto::milvus::{
 use holdfast_types::{
     Code::{
         self, CollectionNotFound, DatabaseNotFound, InvalidArgument, PartitionNotFound,
-        SchemaMismatch, Unsupported,
+        SchemaMismatch,
     },
     DataType, FieldSchema, Pk,
 };
@@ -281,8 +281,8 @@ async fn requests_for_a_missing_target_are_refused() {
                 namespace: Some(some("x")),
                 ..insert()
             }),
-            Unsupported,
-            &["namespace"],
+            InvalidArgument,
+            &["has no namespaces"],
         ),
         (
             "upsert: no collection",
@@ -317,8 +317,8 @@ async fn requests_for_a_missing_target_are_refused() {
                 namespace: Some(some("x")),
                 ..upsert()
             }),
-            Unsupported,
-            &["namespace"],
+            InvalidArgument,
+            &["has no namespaces"],
         ),
         (
             "delete: no collection",
@@ -344,8 +344,8 @@ async fn requests_for_a_missing_target_are_refused() {
                 namespace: Some(some("x")),
                 ..delete()
             }),
-            Unsupported,
-            &["namespace"],
+            InvalidArgument,
+            &["has no namespaces"],
         ),
         (
             "delete: empty",

@@ -16,6 +16,7 @@ use super::*;
 use crate::{SearchSpec, fixture::query_vector};
 
 mod lists;
+mod namespaces;
 
 /// A file that has only the blocks that were fetched.
 #[derive(Debug)]
@@ -109,8 +110,11 @@ impl Pair {
         for file in &files.files {
             match file.role {
                 FileRole::Vector(id) => ranged.vectors.push((id, remote(&file.name, &file.bytes))),
-                FileRole::Keys | FileRole::Deletes => local.push(file.clone()),
-                FileRole::Columns => {}
+                FileRole::Keys if schema.has_namespaces() => {}
+                FileRole::Keys | FileRole::Deletes | FileRole::Namespaces => {
+                    local.push(file.clone());
+                }
+                FileRole::Columns | FileRole::Centroids => {}
             }
         }
         if let Some(params) = lists {

@@ -191,6 +191,7 @@ impl Family {
             let task = BackupTask::RestoreRows(RestoreRows {
                 database: DEFAULT_DATABASE.to_owned(),
                 collection: self.world.rig.meta().name.clone(),
+                namespace: None,
                 filter: format!("id >= {from}"),
                 at,
                 is_dry_run,

@@ -131,7 +131,9 @@ async fn a_collection_that_is_larger_than_the_cache_is_read_in_batches() {
         expected.retain(|key, _| !keys.contains(key));
     }
     assert_eq!(rig.strong().await.1, expected);
-    let refused = node.service.prewarm(rig.collection, &[], node.in_an_hour());
+    let refused = node
+        .service
+        .prewarm(rig.collection, &[], node.in_an_hour(), None);
     let refused = refused.await.unwrap_err();
     assert_eq!(refused.code, Code::QuotaExceeded);
     assert!(refused.message.contains("loaded on demand"), "{refused}");
@@ -190,7 +192,9 @@ async fn without_warmup_nothing_is_fetched_until_a_read_or_a_prewarm() {
 
     let node = Node::start(&mut rig, 1 << 30, Options::default()).await;
     until("the prewarm is complete", async || {
-        let progress = node.service.prewarm(rig.collection, &[], node.in_an_hour());
+        let progress = node
+            .service
+            .prewarm(rig.collection, &[], node.in_an_hour(), None);
         let progress = progress.await.unwrap();
         progress.loaded == progress.total
     })

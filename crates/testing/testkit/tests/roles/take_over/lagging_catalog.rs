@@ -182,6 +182,7 @@ async fn assert_new_field_has_value(
             shards: [shard].into(),
             partitions: None,
             allows_standby: false,
+            namespace: None,
         },
         segment_filter: SegmentFilter::default(),
         spec: Arc::new(QuerySpec {
@@ -192,6 +193,7 @@ async fn assert_new_field_has_value(
             after: None,
             at: point.ts,
             ttl_before: None,
+            one_per_namespace: false,
         }),
         bytes_max: None,
     });

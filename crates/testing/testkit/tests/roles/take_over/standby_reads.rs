@@ -22,6 +22,7 @@ fn fresh_rows(rig: &Rig, point: &ReadPoint, allows_standby: bool) -> NodeQuery {
             shards: [shard].into(),
             partitions: None,
             allows_standby,
+            namespace: None,
         },
         segment_filter: SegmentFilter::default(),
         spec: QuerySpec {
@@ -32,6 +33,7 @@ fn fresh_rows(rig: &Rig, point: &ReadPoint, allows_standby: bool) -> NodeQuery {
             after: None,
             at: point.ts,
             ttl_before: None,
+            one_per_namespace: false,
         }
         .into(),
         bytes_max: None,

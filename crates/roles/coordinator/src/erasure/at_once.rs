@@ -1,0 +1,206 @@
+//! Erases the deleted rows of a collection on request, and checks that their files are gone.
+//!
+//! Writes go on meanwhile, so the request fixes a timestamp. From then on, every merge drops the rows
+//! that were deleted up to it. It is therefore enough that any merge replaces the segments that have
+//! such rows. Nothing is stored about the request: after a failure, it is repeated.
+
+use std::{collections::HashSet, sync::Arc, time::Duration};
+
+use holdfast_meta::CollectionMeta;
+use holdfast_node_api::coordinator::{EraseRowsRequest, ErasedRows, MergeState};
+use holdfast_restore::DEAD_ROWS_MARGIN;
+use holdfast_storage::{Manifest, ObjectPath};
+use holdfast_types::{Code, CollectionId, Failure, Timestamp};
+use tokio::time::sleep;
+
+use super::{has_expired_rows, rewrite, stored_bytes};
+use crate::{
+    CoordinatorService,
+    compactions::{PlannedMerge, Requester},
+    merge_plans::{Limits, Mode},
+};
+
+/// How often an erasure looks whether the folds and merges have ended.
+const POLL: Duration = Duration::from_millis(200);
+
+impl CoordinatorService {
+    pub(crate) async fn erase_rows(
+        &self,
+        request: &EraseRowsRequest,
+    ) -> Result<ErasedRows, Failure> {
+        Box::pin(self.erase(request)).await
+    }
+
+    async fn erase(&self, request: &EraseRowsRequest) -> Result<ErasedRows, Failure> {
+        let id = self.resolve(&request.name)?.id;
+        let meta = self.erasable(id)?;
+        let started = self.hlc.now();
+        self.flush(&request.name).await?;
+        let flushed = self.manifests_of(&meta).await?;
+        let until = flushed
+            .iter()
+            .map(|it| it.covers_ts)
+            .fold(started, Timestamp::max);
+        let mut old_files = self.parts.store.row_files(id).await?;
+        sleep(DEAD_ROWS_MARGIN).await;
+        self.compactions.lock().erase_until(id, until);
+        let folded = self.fold_until(id, until).await?;
+
+        let limits = self.merge_limits(&meta, Mode::Requested, &self.dead_rows().await?);
+        let mut erased = ErasedRows {
+            until: started.0,
+            ..ErasedRows::default()
+        };
+        let mut affected = HashSet::new();
+        for entry in folded.iter().flat_map(|it| &it.segments) {
+            let has_dead =
+                entry.deleted_rows > 0 && entry.first_delete.is_none_or(|ts| ts <= until);
+            if has_dead || has_expired_rows(entry, limits) {
+                erased.segments += 1;
+                erased.rewritten_bytes += stored_bytes(entry);
+                affected.extend(entry.objects().map(|object| object.path.clone()));
+            }
+        }
+        let clean = self.replace_files(id, &affected, limits).await?;
+        tracing::info!(collection = %id, segments = erased.segments, "segments were rewritten without their deleted rows on request");
+        if request.keep_history {
+            return Ok(erased);
+        }
+
+        let purging = self
+            .restore
+            .purge_collections(&request.name, Some(id), Vec::new());
+        erased.freed_bytes = Box::pin(purging).await?.freed_bytes;
+        old_files.extend(affected);
+        for path in clean.iter().flat_map(|it| it.paths()) {
+            old_files.remove(path);
+        }
+        self.check_gone(&meta, &old_files).await?;
+        Ok(erased)
+    }
+
+    /// The collection, as long as this coordinator can rewrite its segments.
+    fn erasable(&self, id: CollectionId) -> Result<Arc<CollectionMeta>, Failure> {
+        let snapshot = self.parts.catalog.snapshot();
+        let meta = snapshot.require_collection(id)?;
+        if !snapshot.maintains(meta) {
+            let problem = "only the primary site rewrites segments: erase the rows there, then run `holdfast store purge` here";
+            return Err(Failure::new(Code::Conflict, problem));
+        }
+        self.parts.store.keys().check(meta.database)?;
+        Ok(Arc::clone(meta))
+    }
+
+    /// Waits until the segments have all deletes up to `until`, and no merge copies those rows any
+    /// more. Returns the manifests of that moment.
+    async fn fold_until(
+        &self,
+        id: CollectionId,
+        until: Timestamp,
+    ) -> Result<Vec<Arc<Manifest>>, Failure> {
+        loop {
+            let meta = self.erasable(id)?;
+            let is_copying = self.compactions.lock().copies_dead_rows(id, until);
+            let manifests = self.manifests_to_plan(&meta).await?;
+            let mut unfolded = manifests.clone();
+            unfolded.retain(|it| it.delete_logs.iter().any(|log| log.min_ts <= until));
+            if unfolded.is_empty() && !is_copying {
+                return Ok(manifests);
+            }
+            self.request_folds(&unfolded, Timestamp::ZERO);
+            for manifest in &unfolded {
+                if let Some(why) = self.fold_failures.lock().reportable(manifest.shard) {
+                    return Err(unfinished(why));
+                }
+            }
+            sleep(POLL).await;
+        }
+    }
+
+    /// Has segments rewritten until none has one of these files, and returns the manifests then. Ids
+    /// would not do, because a retired segment keeps its files under a new id.
+    async fn replace_files(
+        &self,
+        id: CollectionId,
+        files: &HashSet<ObjectPath>,
+        limits: Limits,
+    ) -> Result<Vec<Arc<Manifest>>, Failure> {
+        loop {
+            let meta = self.erasable(id)?;
+            let manifests = self.manifests_of(&meta).await?;
+            let busy = self.compactions.lock().sources();
+            let mut merges = Vec::new();
+            for manifest in &manifests {
+                for entry in &manifest.segments {
+                    if entry.objects().any(|object| files.contains(&object.path)) {
+                        let job = rewrite(manifest.shard, entry, limits);
+                        merges.push(PlannedMerge {
+                            job,
+                            partition: entry.partition,
+                        });
+                    }
+                }
+            }
+            if merges.is_empty() {
+                return Ok(manifests);
+            }
+            merges.retain(|merge| !busy.contains(&merge.job.sources[0]));
+            if !merges.is_empty()
+                && let Some(compaction) = self
+                    .add_compaction(&meta, Requester::Client, merges)
+                    .await?
+            {
+                self.merge_work.wake();
+                self.wait_for_rewrites(compaction).await?;
+            } else {
+                sleep(POLL).await;
+            }
+        }
+    }
+
+    async fn wait_for_rewrites(&self, compaction: i64) -> Result<(), Failure> {
+        loop {
+            sleep(POLL).await;
+            let progress = self.compactions.lock().progress(compaction);
+            for plan in &progress.plans {
+                if let Some(MergeState::Failed(why)) = &plan.state {
+                    return Err(unfinished(why));
+                }
+            }
+            if progress.executing == 0 {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Fails if the store still has one of these files, unless it was committed after the rewrites.
+    async fn check_gone(
+        &self,
+        meta: &CollectionMeta,
+        files: &HashSet<ObjectPath>,
+    ) -> Result<(), Failure> {
+        let mut left = self.parts.store.row_files(meta.id).await?;
+        left.retain(|path| files.contains(path));
+        let present = self.manifests_of(meta).await?;
+        for path in present.iter().flat_map(|it| it.paths()) {
+            left.remove(path);
+        }
+        let Some(example) = left.iter().min() else {
+            return Ok(());
+        };
+        let problem = format!(
+            "the segments are rewritten and the history is given up, but {} old files that may have deleted rows remain, such as {example}: \
+             delete the collection's snapshots and its backups in the server's own store, drop and purge its branches, and repeat the command; \
+             files of an interrupted job can be deleted after coordinator.gc_grace",
+            left.len()
+        );
+        Err(Failure::new(Code::Conflict, problem))
+    }
+}
+
+fn unfinished(why: &str) -> Failure {
+    let problem = format!(
+        "the deleted rows are not erased, because a worker has failed: {why}; repeat the command when that is resolved"
+    );
+    Failure::new(Code::Conflict, problem)
+}

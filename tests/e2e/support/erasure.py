@@ -1,0 +1,25 @@
+"""Reads what `holdfast ctl check` says about erasure."""
+
+import json
+from typing import Any
+
+from rest_rows import call, create, put
+from server import Server, run_holdfast
+
+DAY = 86_400
+
+
+def cost(server: Server, name: str) -> dict[str, Any]:
+    """The deadlines of a collection with flushed rows, and what they cost."""
+    done = run_holdfast("ctl", "check", "--json", "--server", server.grpc_address)
+    [found] = [it for it in json.loads(done.stdout)["erasure"]["collections"] if it["collection"] == f"default.{name}"]
+    return dict(found)
+
+
+def days_of_new_collection(server: Server, name: str) -> float:
+    """Creates a collection, and returns how long a few deleted rows may stay in its large segments."""
+    create(server, name)
+    # The check names only the most expensive collections.
+    put(server, range(1_000), "someone" * 100, name)
+    call(server, "collections/flush", collectionName=name)
+    return float(cost(server, name)["few_after_seconds"] / DAY)
