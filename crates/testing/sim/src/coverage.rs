@@ -7,11 +7,13 @@ use prost::Message;
 use prost_types::FileDescriptorSet;
 use rand::{SeedableRng, rngs::StdRng};
 
-use crate::{Encryption, History, Kind, Layout, Operation, Record, disasters};
+use crate::{History, Kind, Layout, Operation, Record, disasters};
 
 /// Work that servers do by themselves, and the log line that shows it.
 const BACKGROUND_WORK: &[(&str, &str)] = &[
     ("merge", "segments merged"),
+    ("division by vector", "divided by vector"),
+    ("division by namespace", "divided by namespace"),
     ("index build", "index built"),
     ("fold", "delete logs folded"),
     ("direct import", "imported as segments"),
@@ -22,6 +24,22 @@ const BACKGROUND_WORK: &[(&str, &str)] = &[
     ("unlocking", "the shard is unlocked"),
     ("upload of the log", "uploaded a log segment"),
     ("interrupted commit", "a commit was interrupted"),
+];
+
+/// The events that show whether a run has reached what only some layouts have.
+const SUMMARIZED: &[&str] = &[
+    "write to a namespace",
+    "read of a namespace",
+    "changes of a namespace",
+    "list_namespaces",
+    "drop_namespace",
+    "restore_namespace",
+    "restore_namespace_from_backup",
+    "division by namespace",
+    "division by vector",
+    "search_nearest",
+    "search_range",
+    "search_in_pages",
 ];
 
 /// Name prefixes of the calls that change nothing.
@@ -49,6 +67,7 @@ const READ_ONLY: &[&str] = &[
 
 /// Calls and services that no operation uses, each with the reason.
 const EXCUSED: &[(&str, &str)] = &[
+    ("CreateNamespace", "a namespace exists only by its rows"),
     ("AddCollectionFunction", "it needs a model server"),
     ("AlterCollectionFunction", "it needs a model server"),
     ("DropCollectionFunction", "it needs a model server"),
@@ -169,6 +188,13 @@ impl Coverage {
         )
     }
 
+    /// The counts of the events about namespaces and division, or `None` if there were none.
+    pub fn counters(&self) -> Option<String> {
+        let counter = |event: &&str| Some(format!("{event} {}", self.events.get(*event)?));
+        let counters: Vec<String> = SUMMARIZED.iter().filter_map(counter).collect();
+        (!counters.is_empty()).then(|| counters.join(", "))
+    }
+
     /// Lists each event with its count, and each pair of operations with the number of runs in
     /// which they overlapped.
     pub fn details(&self) -> String {
@@ -192,9 +218,7 @@ impl Coverage {
     /// in which they overlapped.
     fn pairs(&self) -> Vec<([&'static Operation; 2], u64)> {
         let rng = &mut StdRng::seed_from_u64(0);
-        let layouts: Vec<Layout> = (0..500)
-            .map(|seed| Layout::draw(rng, Encryption::of_seed(seed)))
-            .collect();
+        let layouts: Vec<Layout> = (0..500).map(|seed| Layout::draw(rng, seed)).collect();
         let mut pairs = Vec::new();
         for a in Operation::all() {
             for b in Operation::all().filter(|b| a.name < b.name) {

@@ -188,6 +188,11 @@ pub(crate) async fn check(cx: &Context) -> Done {
         for name in ["read_past", "read_past", "restore_rows"] {
             drop(cx.run(name).await);
         }
+        if oldest.spec.has_namespaces() {
+            for name in ["restore_namespace", "list_namespaces", "follow_changes"] {
+                drop(cx.run(name).await);
+            }
+        }
     }
     if cx.layout.second_bucket {
         bootstrap::check_second_buckets(cx).await?;
@@ -238,7 +243,7 @@ impl Context {
         let spec = Spec {
             shards: self.range(1..3),
             auto_id,
-            partition_key: false,
+            ..Spec::PLAIN
         };
         let table = self
             .model

@@ -89,6 +89,10 @@ impl History {
             .or_default() += 1;
     }
 
+    pub(crate) fn has_counted(&self, event: &str) -> bool {
+        self.record.borrow().events.contains_key(event)
+    }
+
     pub(crate) fn violation(&self, who: &str, invariant: Invariant, text: impl Display) {
         self.note(who, format_args!("violates {invariant:?}"));
         let shorten = |line: &str| line.chars().take(1000).collect::<String>();

@@ -36,8 +36,7 @@ pub enum Encryption {
 }
 
 impl Encryption {
-    /// Returns the encryption mode of a seed. It draws no random number, so it does not shift the
-    /// plan's other choices.
+    /// Returns the encryption mode of a seed.
     pub fn of_seed(seed: u64) -> Self {
         match seed % 14 {
             0 | 6 | 7 => Self::Always,
@@ -136,6 +135,15 @@ const CLUSTER_CHOICES: &[(&str, &[&str])] = &[
     ("log_maintenance.loss_grace", &["30s", "5s"]),
 ];
 
+/// With segments of this size, the rows of `rows::BULK_IDS` make a shard large enough to
+/// be divided by vector.
+const TINY_SEGMENTS: &[(&str, &str)] = &[
+    ("coordinator.segment_bytes", "16KiB"),
+    ("coordinator.large_segment_bytes", "0"),
+    ("coordinator.index_rows_min", "2"),
+    ("coordinator.scheduling_interval", "500ms"),
+];
+
 /// The sites of a run.
 #[derive(Clone, Debug)]
 pub struct Layout {
@@ -149,6 +157,10 @@ pub struct Layout {
     pub logins: bool,
     /// Which databases are encrypted.
     pub encryption: Encryption,
+    /// Whether the first collection and most later ones have namespaces.
+    pub namespaces: bool,
+    /// Whether segments are so small that merges divide the first collection.
+    pub division: bool,
     /// The cores of each machine.
     pub cores: usize,
     /// The settings of all servers.
@@ -173,14 +185,27 @@ impl Layout {
             second_bucket: false,
             logins: false,
             encryption: Encryption::Off,
+            namespaces: false,
+            division: false,
             cores: 1,
             settings: first(CHOICES),
             cluster_settings: first(CLUSTER_CHOICES),
         }
     }
 
-    /// Draws a random layout. Layouts that cost less CPU time are more likely.
-    pub fn draw(rng: &mut StdRng, encryption: Encryption) -> Self {
+    /// Returns the layout with segments so small that merges divide the first collection.
+    #[must_use]
+    pub fn with_division(mut self) -> Self {
+        self.division = true;
+        for (key, value) in TINY_SEGMENTS {
+            self.settings.parse(key, value);
+        }
+        self
+    }
+
+    /// Draws a random layout. Layouts that cost less CPU time are more likely. Encryption, namespaces
+    /// and division follow from the number of the seed, so they shift no choice of other seeds.
+    pub fn draw(rng: &mut StdRng, seed: u64) -> Self {
         use Shape::{Bucket, Combined, Folder, Separate};
         let mut single = || pick(rng, &[Folder, Bucket]);
         let a = single();
@@ -198,7 +223,7 @@ impl Layout {
         };
         layout.settings.draw(rng, CHOICES);
         layout.cluster_settings.draw(rng, CLUSTER_CHOICES);
-        layout.encryption = encryption;
+        layout.encryption = Encryption::of_seed(seed);
         layout.cores = pick(rng, &[1, 1, 2]);
         layout.second_bucket = rng.random_bool(0.3);
         layout.logins = rng.random_bool(0.25);
@@ -207,12 +232,21 @@ impl Layout {
             layout.settings.set("region.synchronous", mode);
             layout.witness = mode != "wait" && rng.random_bool(0.5);
         }
+        layout.namespaces = matches!(seed % 15, 0 | 4 | 10);
+        if matches!(seed % 15, 4 | 13) {
+            layout = layout.with_division();
+        }
         layout
     }
 
     /// Whether the servers have root keys.
     pub fn has_keys(&self) -> bool {
         self.encryption != Encryption::Off
+    }
+
+    /// Whether rows are kept apart by namespace or by vector, so that reads skip some segments.
+    pub fn divides_rows(&self) -> bool {
+        self.namespaces || self.division
     }
 
     /// Whether there are several sites.
@@ -243,6 +277,9 @@ impl fmt::Display for Layout {
             (self.logins, "logins"),
             (self.encryption == Encryption::Always, "encrypted"),
             (self.encryption == Encryption::Later, "encrypted later"),
+            (self.namespaces, "namespaces"),
+            (self.division && self.namespaces, "divided by namespace"),
+            (self.division && !self.namespaces, "divided by vector"),
         ];
         let mut chosen = options.iter().filter(|(is_on, _)| *is_on);
         chosen.try_for_each(|(_, name)| write!(f, ", {name}"))

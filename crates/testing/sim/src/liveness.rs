@@ -96,7 +96,7 @@ async fn check_table(cx: &Context, clients: &[Client], table: &Table, ended: Dur
         .await;
     let checked = read.map(|rows| {
         cx.model
-            .check_rows(table, &rows, &View::strong(began, now()))
+            .check_each_namespace(table, &rows, &View::strong(began, now()))
     });
     table.released.replace(released);
     cx.verify(Invariant::Durability, checked?);

@@ -131,6 +131,9 @@ fn sweep(flags: &Flags) -> anyhow::Result<bool> {
     if let Some(path) = &flags.coverage {
         fs::write(path, coverage.details())?;
     }
+    if let Some(counters) = coverage.counters() {
+        println!("happened: {counters}");
+    }
     let missing = coverage.missing_events();
     if runs > 1 && is_drawn {
         println!("{}\nnever happened: {missing:?}", coverage.summary());

@@ -6,7 +6,7 @@ use std::{
     cell::{Cell, RefCell},
     collections::{BTreeMap, BTreeSet},
     fmt,
-    ops::Range,
+    ops::{Range, RangeInclusive},
     rc::Rc,
     time::Duration,
 };
@@ -14,7 +14,10 @@ use std::{
 use registers::Registers;
 pub use registers::{Contents, Item, LossId, Outcome, Value, View, WriteId};
 
-use crate::{now, rows::Row};
+use crate::{
+    now,
+    rows::{NAMESPACES, Row, namespace_of},
+};
 
 /// The scope of the definitions that belong to no collection.
 const GLOBAL: usize = 0;
@@ -29,6 +32,42 @@ pub struct Spec {
     pub auto_id: bool,
     /// Whether `key` is a partition key.
     pub partition_key: bool,
+    /// Whether rows belong to namespaces.
+    pub namespaces: Namespaces,
+}
+
+/// Whether a collection has namespaces, and how they are assigned to shards.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Namespaces {
+    /// The collection has no namespaces.
+    Off,
+    /// All rows of a namespace are in one shard.
+    InOneShard,
+    /// The rows of a namespace are spread over the shards by key.
+    Spread,
+}
+
+impl Spec {
+    /// A collection with one shard, in which clients choose primary keys and partitions.
+    pub const PLAIN: Self = Self {
+        shards: 1,
+        auto_id: false,
+        partition_key: false,
+        namespaces: Namespaces::Off,
+    };
+
+    pub(crate) fn has_namespaces(self) -> bool {
+        self.namespaces != Namespaces::Off
+    }
+
+    /// The numbers of the namespaces. Without namespaces, all rows have number 0.
+    pub(crate) fn namespace_numbers(self) -> Range<i64> {
+        if self.has_namespaces() {
+            NAMESPACES
+        } else {
+            0..1
+        }
+    }
 }
 
 /// A collection, tracked through its renames and restores in place. No other collection ever gets
@@ -170,7 +209,8 @@ impl Model {
         self.registers.borrow().possible(scope(table), item, view)
     }
 
-    /// Announces a change of some registers.
+    /// Announces a change of some registers. A register that is listed with several values gets one of
+    /// them.
     pub fn begin(
         &self,
         table: Option<&Table>,
@@ -312,6 +352,27 @@ impl Model {
         self.check_rows_among(table, rows, view, &|_| true)
     }
 
+    /// Like [`Self::check_rows`], for rows that were read one namespace after the other while the
+    /// collection could change.
+    pub fn check_each_namespace(
+        &self,
+        table: &Table,
+        rows: &[Row],
+        view: &View,
+    ) -> Result<(), String> {
+        let mut numbers: BTreeSet<i64> = table.spec.namespace_numbers().collect();
+        numbers.extend(rows.iter().map(|row| namespace_of(row.key)));
+        numbers.into_iter().try_for_each(|number| {
+            let is_asked = |key| namespace_of(key) == number;
+            let own: Vec<Row> = rows
+                .iter()
+                .filter(|row| is_asked(row.key))
+                .cloned()
+                .collect();
+            self.check_rows_among(table, &own, view, &is_asked)
+        })
+    }
+
     /// Like [`Self::check_rows`], for a read that asked only for some keys.
     pub fn check_rows_among(
         &self,
@@ -374,21 +435,34 @@ impl Model {
         Ok(())
     }
 
-    /// Checks the number of rows of a collection.
-    pub fn check_count(&self, table: &Table, count: usize, view: &View) -> Result<(), String> {
+    /// Checks the number of rows of a namespace, or with number 0 of a collection that has none.
+    pub fn check_count(
+        &self,
+        table: &Table,
+        namespace: i64,
+        count: usize,
+        view: &View,
+    ) -> Result<(), String> {
+        let counts = self.counts(table, namespace, view);
+        if counts.contains(&count) {
+            return Ok(());
+        }
+        Err(format!(
+            "{table}: the count is {count}, but there are {counts:?} rows"
+        ))
+    }
+
+    /// The numbers of rows that a namespace may have had.
+    pub fn counts(&self, table: &Table, namespace: i64, view: &View) -> RangeInclusive<usize> {
         let mut least = 0;
         let mut most = 0;
-        for key in self.keys(table) {
+        let keys = self.keys(table).into_iter();
+        for key in keys.filter(|key| namespace_of(*key) == namespace) {
             let possible = self.possible(Some(table), &Item::Row(key), view);
             least += usize::from(!possible.contains(&None) && !may_be_released(table, key));
             most += usize::from(possible.iter().any(Option::is_some));
         }
-        if (least..=most).contains(&count) {
-            return Ok(());
-        }
-        Err(format!(
-            "{table}: the count is {count}, but there are {least} to {most} rows"
-        ))
+        least..=most
     }
 
     /// All keys that were ever sent to a collection.
@@ -402,6 +476,13 @@ impl Model {
             .items(table.scope)
             .filter_map(key)
             .collect()
+    }
+
+    /// Whether a collection may have or may have had added fields.
+    pub fn had_added_fields(&self, table: &Table) -> bool {
+        self.items(Some(table))
+            .iter()
+            .any(|item| matches!(item, Item::Field(_)))
     }
 
     /// Whether a row of the past lacks a field that it was written with, and that the collection may

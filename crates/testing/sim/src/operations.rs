@@ -5,8 +5,10 @@ mod collections;
 mod faults;
 mod jobs;
 mod loading;
+mod namespaces;
 mod reads;
 mod schemas;
+mod searches;
 mod writes;
 
 use std::{
@@ -24,6 +26,8 @@ use crate::{
 pub(crate) const OPERATIONS: &[&[Operation]] = &[
     writes::OPERATIONS,
     reads::OPERATIONS,
+    searches::OPERATIONS,
+    namespaces::OPERATIONS,
     collections::OPERATIONS,
     schemas::OPERATIONS,
     loading::OPERATIONS,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
-use crate::{Encryption, Kind, Layout, Operation, disasters};
+use crate::{Kind, Layout, Operation, disasters};
 
 /// One operation of a plan. It begins at its time, whether or not earlier ones have ended.
 #[derive(Clone, Copy, Debug)]
@@ -30,7 +30,7 @@ impl Plan {
     /// The plan of a seed.
     pub fn draw(seed: u64) -> Self {
         let rng = &mut StdRng::seed_from_u64(seed);
-        let layout = Layout::draw(rng, Encryption::of_seed(seed));
+        let layout = Layout::draw(rng, seed);
         let seconds = rng.random_range(8..20);
         let mut steps: Vec<Step> = Vec::new();
         let counts = if seed % 8 == 1 {

@@ -10,10 +10,13 @@ use holdfast_proto::{
         ScalarField, StringArray, VectorField, field_data::Field, scalar_field::Data, vector_field,
     },
 };
-use holdfast_types::Pk;
+use holdfast_types::{
+    Pk,
+    namespace::{Namespace, STORED_KEY_FIELD},
+};
 use serde_json::{Value, json};
 
-use crate::model::Spec;
+use crate::model::{Namespaces, Spec};
 
 /// The dimension of the vectors. Their elements are small integers, so distances are exact.
 pub(crate) const DIM: usize = 4;
@@ -21,14 +24,24 @@ pub(crate) const DIM: usize = 4;
 const DYNAMIC_FIELD: &str = "$meta";
 /// The size of each partition's own range of keys. The default partition has range number 0.
 const PARTITION_KEYS: i64 = 1_000_000;
+/// The size of each namespace's own range of keys. Rows without a namespace have range number 0.
+const NAMESPACE_KEYS: i64 = 10_000;
+/// The names of the namespaces, from number 1 on. One name is the start of another. The last one
+/// ends like the text of a row, so that [`has_text`] finds it in a file that should be encrypted.
+const NAMESPACE_NAMES: [&str; 3] = ["acme", "acme 2", "büro/        7          7"];
+/// The numbers of the namespaces.
+pub(crate) const NAMESPACES: Range<i64> = 1..1 + NAMESPACE_NAMES.len() as i64;
 
+/// Rows with these primary keys have 2 kB.
+pub(crate) const BULK_IDS: Range<i64> = 9000..9160;
 /// Rows with a serial number from this one on have 60 kB.
 pub(crate) const LARGE: i64 = 1_000_000;
 
 /// A row.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Row {
-    /// The row's key. It is also the primary key `id`, unless the server generates that.
+    /// The row's key, which is unique in its collection. The namespace follows from it, and so does
+    /// the primary key `id`, unless the server generates that.
     pub key: i64,
     /// The serial number of the write that produced the row.
     pub serial: i64,
@@ -47,11 +60,18 @@ pub struct Row {
 impl Row {
     /// The row that a write has for a key, with values for these added fields.
     pub fn new(key: i64, serial: i64, fields: &[i64]) -> Self {
+        let repeats = if serial >= LARGE {
+            3000
+        } else if BULK_IDS.contains(&id_of(key)) {
+            100
+        } else {
+            1
+        };
         Self {
             key,
             serial,
             note: serial,
-            text: format!("{key:>9} {serial:>10}").repeat(if serial >= LARGE { 3000 } else { 1 }),
+            text: format!("{key:>9} {serial:>10}").repeat(repeats),
             vector: [key % 7, key % 11, serial % 13, serial % 5]
                 .map(|x| x as f32)
                 .to_vec(),
@@ -65,6 +85,10 @@ impl Row {
 
     /// Reads a JSON object, as exports and the change stream have them.
     pub fn from_json(row: &Value) -> anyhow::Result<Self> {
+        ensure!(
+            row.get(STORED_KEY_FIELD).is_none(),
+            "{row} has its stored key"
+        );
         let parse = || {
             let added =
                 |(name, value): (&String, &Value)| Some((field_number(name)?, value.as_i64()));
@@ -100,7 +124,10 @@ impl Row {
             json!({"key": key, "serial": serial, "note": note, "text": text, "vector": vector});
         row["tags"] = tags.clone();
         if !spec.auto_id {
-            row["id"] = json!(key);
+            row["id"] = json!(id_of(*key));
+        }
+        if let Some(name) = namespace_name(namespace_of(*key)) {
+            row["$namespace"] = json!(name);
         }
         for (field, value) in added {
             row[field_name(*field)] = json!(value);
@@ -112,6 +139,10 @@ impl Row {
     pub fn from_columns(columns: &[FieldData]) -> anyhow::Result<Vec<Self>> {
         let named = |name: &str| columns.iter().find(|column| column.field_name == name);
         let numbers = |name: &str| named(name).map(integers).unwrap_or_default();
+        ensure!(
+            named(STORED_KEY_FIELD).is_none(),
+            "the answer has stored keys"
+        );
         let keys = numbers("key");
         let serials = numbers("serial");
         let notes = numbers("note");
@@ -236,7 +267,7 @@ pub(crate) fn to_columns(rows: &[Row], spec: Spec) -> Vec<FieldData> {
         },
     ];
     if !spec.auto_id {
-        columns.push(numbers("id", &|row| row.key));
+        columns.push(numbers("id", &|row| id_of(row.key)));
     }
     for field in rows[0].added.keys() {
         let values = numbers(&field_name(*field), &|row| {
@@ -310,6 +341,7 @@ pub(crate) fn schema(name: &str, spec: Spec) -> CollectionSchema {
         name: name.to_owned(),
         fields,
         enable_dynamic_field: true,
+        enable_namespace: spec.has_namespaces(),
         ..CollectionSchema::default()
     }
 }
@@ -349,8 +381,69 @@ pub(crate) fn keys_of(partition: i64) -> Range<i64> {
     first..first + if partition == 0 { 32 } else { 8 }
 }
 
+/// The name of namespace `number`. Number 0 stands for a collection without namespaces.
+pub(crate) fn namespace_name(number: i64) -> Option<String> {
+    (number > 0).then(|| NAMESPACE_NAMES[number as usize - 1].to_owned())
+}
+
+pub(crate) fn namespace_of(key: i64) -> i64 {
+    key % PARTITION_KEYS / NAMESPACE_KEYS
+}
+
+/// Checks that an answer for one namespace has no row of another.
+pub(crate) fn check_namespace<'r>(
+    rows: impl IntoIterator<Item = &'r Row>,
+    number: i64,
+) -> Result<(), String> {
+    match rows.into_iter().find(|row| namespace_of(row.key) != number) {
+        Some(row) => Err(format!("the answer for namespace {number} has {row:?}")),
+        None => Ok(()),
+    }
+}
+
+/// The primary key that a client gives to a row. All namespaces use the same ones.
+pub(crate) fn id_of(key: i64) -> i64 {
+    key - namespace_of(key) * NAMESPACE_KEYS
+}
+
+pub(crate) fn ids_of(keys: &[i64]) -> Vec<i64> {
+    keys.iter().copied().map(id_of).collect()
+}
+
+/// A filter on `field` for these keys of one namespace. It also matches the rows with the same
+/// primary keys in the other namespaces, which a call must not reach.
+pub(crate) fn filter(field: &str, keys: &[i64]) -> String {
+    let mut values = ids_of(keys);
+    if field != "id" && values != keys {
+        values = NAMESPACES
+            .flat_map(|it| keys_in(it, ids_of(keys)))
+            .collect();
+    }
+    format!("{field} in {values:?}")
+}
+
+/// The keys of the rows that have these primary keys in a namespace.
+pub(crate) fn keys_in(namespace: i64, ids: impl IntoIterator<Item = i64>) -> Vec<i64> {
+    ids.into_iter()
+        .map(|id| namespace * NAMESPACE_KEYS + id)
+        .collect()
+}
+
 /// The shard of a row, if clients can know it.
 pub(crate) fn shard(spec: Spec, key: i64) -> Option<usize> {
-    let shard = Pk::Int(key).stable_hash() % spec.shards as u64;
-    (spec.shards == 1 || !spec.auto_id).then_some(shard as usize)
+    let is_known = spec.shards == 1 || !spec.auto_id || spec.namespaces == Namespaces::InOneShard;
+    is_known.then(|| shard_of_id(spec, namespace_of(key), id_of(key)))
+}
+
+/// The shard of the row with this primary key.
+pub(crate) fn shard_of_id(spec: Spec, namespace: i64, id: i64) -> usize {
+    let named = |name: String| Namespace::new(&name).expect("the names are valid");
+    let hash = match namespace_name(namespace).map(named) {
+        None => Pk::Int(id).stable_hash(),
+        Some(it) if spec.namespaces == Namespaces::Spread => {
+            it.stored_key(&Pk::Int(id)).stable_hash()
+        }
+        Some(it) => it.stable_hash().into(),
+    };
+    (hash % spec.shards as u64) as usize
 }

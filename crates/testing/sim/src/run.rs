@@ -75,6 +75,7 @@ async fn drive(case: &Case, scenario: Option<&Scenario>) -> Report {
     if case.verbose {
         eprint!("{layout}\n{}", layout.settings);
     }
+    let large_writes = large_writes + usize::from(layout.division);
     let world = Rc::new(World::new(layout, large_writes));
     world.history.echo.set(case.verbose);
     let context = |label| Context::new(&world, label, case.seed);
@@ -121,9 +122,14 @@ async fn start(cx: &Context) -> Done {
     disasters::start(cx).await?;
     let client = cx.client_at(0)?;
     let table = client.create_table("default").await?;
-    client
-        .write_keys(&table, &rows::keys_of(0).take(24).collect::<Vec<_>>())
-        .await
+    for namespace in table.spec.namespace_numbers() {
+        let keys = rows::keys_in(namespace, rows::keys_of(0).take(24));
+        client.write_keys(&table, &keys).await?;
+    }
+    if cx.layout.division {
+        client.write_bulk(&table).await?;
+    }
+    Ok(())
 }
 
 async fn run_steps(world: &Rc<World>, steps: &[Step], kept: Option<&[usize]>) {

@@ -15,6 +15,7 @@ macro_rules! scenario {
 mod drills;
 mod drops;
 mod found;
+mod growth;
 mod timers;
 
 use crate::{Body, Layout, disasters};
@@ -38,6 +39,7 @@ impl Scenario {
             drills::SCENARIOS,
             timers::SCENARIOS,
             found::SCENARIOS,
+            growth::SCENARIOS,
             drops::SCENARIOS,
             disasters::SCENARIOS,
             disasters::HISTORY_SCENARIOS,

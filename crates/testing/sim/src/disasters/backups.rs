@@ -1,19 +1,21 @@
 //! Backups in a folder or in the server's own store, and their schedules.
 
-use std::{cell::Cell, rc::Rc};
+use std::{cell::Cell, rc::Rc, time::Duration};
 
 use anyhow::ensure;
+use tokio::time::timeout;
 
 use super::{elements, moments::Target};
 use crate::{
     Context, Done, Invariant, Operation,
-    model::{Table, View},
-    now,
+    model::{Item, Outcome, Table, View},
+    now, rows,
 };
 
 pub(super) const OPERATIONS: &[Operation] = &[
     operation!(Admin, 15, create_backup, calls: &["Backups/Start"]),
     operation!(Admin, 10, restore_backup),
+    operation!(Admin, 20, restore_namespace_from_backup, applies: |layout| layout.namespaces),
     operation!(Admin, 4, verify_backup),
     operation!(Admin, 4, delete_backup),
     operation!(Admin, 3, schedule_backups, calls: &["Schedules/Add", "Schedules/Remove"]),
@@ -166,6 +168,50 @@ async fn restore_backup(cx: Context) -> Done {
         done.success(),
     )?;
     cx.adopt(&target, &backup.view, &name).await.map(drop)
+}
+
+async fn restore_namespace_from_backup(cx: Context) -> Done {
+    let backup = cx.backup().await?;
+    let (table, name) = cx.pick(&backup.tables)?;
+    let number = cx.draw_namespace(table);
+    let keys = cx.all_keys_in(table, number)?;
+    let _alone = timeout(Duration::from_secs(2), cx.clients.write()).await?;
+    let target = Target::new(table);
+    let site = cx.home_of(&table.database);
+    ensure!(backup.is_at(site), "another site has it");
+    ensure!(*name == table.name(), "it was renamed");
+    // A row that still exists keeps its values of later fields, and the model knows no such mixture.
+    ensure!(!cx.model.had_added_fields(table), "it had added fields");
+    let has_rows = *cx.model.counts(table, number, &backup.view).start() > 0;
+    ensure!(has_rows, "there may have been no rows");
+
+    let mut changes = Vec::new();
+    for item in keys
+        .iter()
+        .flat_map(|key| [Item::Row(*key), Item::Note(*key)])
+    {
+        let values = cx.model.possible(Some(table), &item, &backup.view);
+        changes.extend(values.into_iter().map(|value| (item.clone(), value)));
+    }
+    let write = cx.model.begin(Some(table), changes);
+    let namespace = rows::namespace_name(number).unwrap_or_default();
+    let args = [
+        "restore",
+        "namespace",
+        &target.name,
+        &namespace,
+        "--from",
+        &backup.path(&cx),
+    ];
+    let done = cx.admin(site, &args).await?;
+    let is_narrowed = cx.is_narrowed(table, backup.view.from, &done);
+    let is_due = backup.is_at(site) && target.is_available(&cx) && !is_narrowed;
+    cx.require_if(is_due, Invariant::Copies, done.success())?;
+    cx.verify(
+        Invariant::Copies,
+        cx.model.end(write, Outcome::Acknowledged),
+    );
+    cx.client()?.check_table(table).await
 }
 
 async fn verify_backup(cx: Context) -> Done {

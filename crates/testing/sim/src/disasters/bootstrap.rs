@@ -104,6 +104,7 @@ impl Trial {
                 request!(DeleteRequest {
                     db_name,
                     collection_name,
+                    namespace: crate::rows::namespace_name(cx.draw_namespace(table)),
                     expr: "key >= 0".to_owned()
                 }),
             )

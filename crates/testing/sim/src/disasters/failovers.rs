@@ -8,13 +8,13 @@ use holdfast_proto::admin::{ChangeBatch, ReadChanges, read_changes};
 use holdfast_sim_os::Machine;
 use tokio::time::sleep;
 
-use super::verdicts::Promise;
 use super::{
     PATIENCE,
     objects::Objects,
     regions::start_empty,
     restores::load_and_read,
     salvage::{self, Fork},
+    verdicts::Promise,
 };
 use crate::{Context, Done, Invariant, Layout, Operation, Site, model::Table, now};
 
@@ -332,6 +332,9 @@ async fn failover(cx: Context) -> Done {
         at_old.provoke(UNDER_WAY).await?;
         probe.advance_cursor(old.index).await;
         at_old.provoke(UNDER_WAY).await?;
+        if cx.layout.namespaces {
+            at_old.provoke(&["drop_namespace", "upsert"]).await?;
+        }
         if delay != Duration::MAX {
             drop(Box::pin(promise.renew(&cx, old.index)).await);
         }

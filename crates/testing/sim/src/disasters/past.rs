@@ -11,7 +11,6 @@ use holdfast_proto::{
     admin::{Change, ChangeBatch, ReadChanges, change, read_changes},
     kv::pair,
 };
-use holdfast_types::Pk;
 use serde_json::Value;
 
 use super::{
@@ -19,10 +18,13 @@ use super::{
     moments::{Moment, Target},
 };
 use crate::{
-    Client, ConsistencyLevel, Context, Done, Invariant, Operation,
+    Client, ConsistencyLevel, Context, Done, Invariant, Layout, Operation,
     model::{Spec, Table, View},
     now,
-    rows::{Row, partition_name, partition_of},
+    rows::{
+        Row, check_namespace, namespace_name, namespace_of, partition_name, partition_of,
+        shard_of_id,
+    },
 };
 
 pub(super) const OPERATIONS: &[Operation] = &[
@@ -33,11 +35,12 @@ pub(super) const OPERATIONS: &[Operation] = &[
     operation!(Admin, 3, show_history),
     operation!(Admin, 2, trim, calls: &["Backups/TrimHistory"]),
     operation!(Admin, 3, purge),
+    operation!(Admin, 10, erase, applies: Layout::divides_rows, calls: &["Backups/EraseRows"]),
     operation!(Admin, 3, close_window),
 ];
 
-/// Rows by their primary keys.
-type Rows = BTreeMap<i64, Row>;
+/// Rows by the numbers of their namespaces and their primary keys.
+type Rows = BTreeMap<(i64, i64), Row>;
 
 pub(super) async fn read_at(
     client: &Client,
@@ -61,7 +64,25 @@ async fn read_past(cx: Context) -> Done {
     Ok(())
 }
 
-async fn export(cx: &Context, name: &str, flags: &[&str]) -> anyhow::Result<Rows> {
+/// Exports one namespace after the other.
+async fn export(cx: &Context, target: &Target, flags: &[&str]) -> anyhow::Result<Rows> {
+    let mut rows = Rows::new();
+    for number in target.table.spec.namespace_numbers() {
+        let namespace = namespace_name(number);
+        let mut flags = flags.to_vec();
+        flags.extend(
+            namespace
+                .iter()
+                .flat_map(|name| ["--namespace", name.as_str()]),
+        );
+        let own = export_file(cx, &target.name, &flags).await?;
+        cx.verify(Invariant::Copies, check_namespace(own.values(), number));
+        rows.extend(own);
+    }
+    Ok(rows)
+}
+
+async fn export_file(cx: &Context, name: &str, flags: &[&str]) -> anyhow::Result<Rows> {
     let file = cx.path(&format!("{}.jsonl", cx.new_name("export")));
     cx.command(
         &cx.client()?.node,
@@ -74,8 +95,9 @@ async fn export(cx: &Context, name: &str, flags: &[&str]) -> anyhow::Result<Rows
         for line in fs::read_to_string(&file)?.lines() {
             let row: Value = serde_json::from_str(line)?;
             let id = row["id"].as_i64().context("an exported row has no id")?;
+            let row = Row::from_json(&row)?;
             ensure!(
-                rows.insert(id, Row::from_json(&row)?).is_none(),
+                rows.insert((namespace_of(row.key), id), row).is_none(),
                 "row {id} was exported twice"
             );
         }
@@ -86,7 +108,7 @@ async fn export(cx: &Context, name: &str, flags: &[&str]) -> anyhow::Result<Rows
 
 async fn export_at(cx: &Context, table: &Table, moment: &Moment) -> anyhow::Result<Rows> {
     let target = Target::new(table);
-    let rows = export(cx, &target.name, &["--at", &moment.text()]).await;
+    let rows = export(cx, &target, &["--at", &moment.text()]).await;
     let rows = cx.require_if(target.is_restorable(cx, moment), Invariant::Copies, rows)?;
     cx.check_moment(table, moment, rows.values().cloned().collect());
     Ok(rows)
@@ -106,27 +128,27 @@ async fn export_past(cx: Context) -> Done {
 
 async fn export_present(cx: Context) -> Done {
     let target = Target::new(&cx.table()?);
-    let rows = export(&cx, &target.name, &[]).await?;
-    check_present(&cx, &target, &rows, target.began)
-}
-
-fn check_present(cx: &Context, target: &Target, rows: &Rows, began: Duration) -> Done {
-    ensure!(target.has_name(cx), "it was renamed or dropped");
-    let rows: Vec<Row> = rows.values().cloned().collect();
+    let rows = export(&cx, &target, &[]).await?;
+    ensure!(target.has_name(&cx), "it was renamed or dropped");
+    let rows: Vec<Row> = rows.into_values().collect();
+    let view = View::between(target.began, now());
     cx.verify(
         Invariant::Copies,
-        cx.model
-            .check_rows(&target.table, &rows, &View::between(began, now())),
+        cx.model.check_each_namespace(&target.table, &rows, &view),
     );
     Ok(())
 }
 
-/// Keeps an export up to date from the change stream, asking any site for each batch.
+/// Keeps an export up to date from the change stream, asking any site for each batch. It follows
+/// the whole collection, or one namespace.
 async fn follow_changes(cx: Context) -> Done {
     let table = cx.table()?;
     let target = Target::new(&table);
     let moment = cx.moment_of(&table)?;
     let mut rows = export_at(&cx, &table, &moment).await?;
+    let only = (table.spec.has_namespaces() && cx.chance(0.6)).then(|| cx.draw_namespace(&table));
+    let is_followed = |key| only.is_none_or(|only| namespace_of(key) == only);
+    rows.retain(|_, row| is_followed(row.key));
     let mut from = read_changes::From::SinceMs(
         moment
             .time
@@ -146,6 +168,7 @@ async fn follow_changes(cx: Context) -> Done {
             from: Some(from.clone()),
             wait_ms: 0,
             bytes_max,
+            namespace: only.and_then(namespace_name),
         };
         let batch = cx
             .client()?
@@ -163,29 +186,56 @@ async fn follow_changes(cx: Context) -> Done {
             target.is_restorable(&cx, &moment) && !cx.model.has_loss(moment.view.from, now());
         if let Ok(batch) = cx.require_if(is_due, Invariant::Copies, batch.map_err(Into::into)) {
             for change in &batch.changes {
-                apply(&mut rows, change, table.spec)?;
+                if only.is_some() && change.key.is_some() {
+                    cx.count("changes of a namespace");
+                }
+                apply(&cx, &mut rows, change, table.spec, only)?;
             }
             from = read_changes::From::Cursor(batch.cursor);
             if !batch.is_caught_up {
                 continue;
             }
-            check_present(&cx, &target, &rows, began)?;
+            ensure!(target.has_name(&cx), "it was renamed or dropped");
+            let rows: Vec<Row> = rows.values().cloned().collect();
+            let view = View::between(began, now());
+            cx.verify(
+                Invariant::Copies,
+                cx.model
+                    .check_rows_among(&table, &rows, &view, &is_followed),
+            );
         }
         cx.sleep(300..3000).await;
     }
     Ok(())
 }
 
-fn apply(rows: &mut Rows, change: &Change, spec: Spec) -> Done {
+fn apply(cx: &Context, rows: &mut Rows, change: &Change, spec: Spec, only: Option<i64>) -> Done {
+    let namespace = || {
+        let mut followed = only.map_or(spec.namespace_numbers(), |only| only..only + 1);
+        let number = followed.find(|number| namespace_name(*number) == change.namespace);
+        cx.require(
+            Invariant::Copies,
+            number.with_context(|| format!("the namespace is wrong in {change:?}")),
+        )
+    };
     match (change.kind(), &change.key) {
         (change::Kind::Insert, Some(change::Key::IntKey(id))) => {
-            rows.insert(*id, Row::from_json(&serde_json::from_str(&change.json)?)?);
+            let row = cx.require(
+                Invariant::Copies,
+                Row::from_json(&serde_json::from_str(&change.json)?),
+            )?;
+            cx.verify(Invariant::Copies, check_namespace([&row], namespace()?));
+            rows.insert((namespace_of(row.key), *id), row);
         }
-        (change::Kind::Delete, Some(change::Key::IntKey(id))) => drop(rows.remove(id)),
+        (change::Kind::Delete, Some(change::Key::IntKey(id))) => {
+            rows.remove(&(namespace()?, *id));
+        }
+        (_, Some(change::Key::TextKey(key))) => cx.violation(
+            Invariant::Copies,
+            format_args!("a change has the key {key:?}"),
+        ),
         (change::Kind::Truncate, _) => {
-            rows.retain(|id, _| {
-                Pk::Int(*id).stable_hash() % spec.shards as u64 != u64::from(change.shard)
-            });
+            rows.retain(|(number, id), _| shard_of_id(spec, *number, *id) != change.shard as usize);
         }
         (change::Kind::Definition, _) => {
             let definition: Value = serde_json::from_str(&change.json)?;
@@ -247,6 +297,16 @@ async fn purge(cx: Context) -> Done {
         .success()?;
     purged.close(period);
     Ok(())
+}
+
+/// Erases the deleted rows of a collection, which must change neither its rows nor its history.
+async fn erase(cx: Context) -> Done {
+    let table = cx.table()?;
+    let args = ["store", "erase", &table.to_string(), "--keep-history"];
+    cx.admin(cx.home_of(&table.database), &args)
+        .await?
+        .success()?;
+    cx.client()?.check_table(&table).await
 }
 
 /// Sets one collection's recovery window to zero, which must not affect the other collections.

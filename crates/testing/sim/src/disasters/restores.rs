@@ -7,10 +7,10 @@ use tokio::time::timeout;
 
 use super::{RECOVERY_TIME, elements, moments::Target, past::read_at};
 use crate::{
-    Client, ConsistencyLevel, Context, Done, Invariant, Operation,
+    Client, ConsistencyLevel, Context, Done, Invariant, Operation, Output,
     model::{Contents, Item, Outcome, Table, View},
     now,
-    rows::{Row, keys_of, partition_name, partition_of},
+    rows::{self, Row, keys_of, partition_name, partition_of},
 };
 
 pub(super) const OPERATIONS: &[Operation] = &[
@@ -19,6 +19,7 @@ pub(super) const OPERATIONS: &[Operation] = &[
     operation!(Admin, 10, restore_in_place, events: &["a restore is undone"]),
     operation!(Admin, 5, restore_database),
     operation!(Admin, 10, restore_rows),
+    operation!(Admin, 50, restore_namespace, applies: |layout| layout.namespaces),
     operation!(Admin, 6, restore_dropped),
     operation!(Admin, 6, restore_partitions),
 ];
@@ -112,6 +113,13 @@ impl Context {
     pub(crate) fn is_being_replaced(&self, table: &Table) -> bool {
         let replaced = &self.disasters.past.replaced;
         replaced.overlap(table, Duration::MAX, Duration::MAX)
+    }
+
+    /// Whether a restore of rows was refused because a restore in place has since taken back a raise of
+    /// `max_length`, so that the rows may not fit.
+    pub(super) fn is_narrowed(&self, table: &Table, since: Duration, done: &Output) -> bool {
+        self.disasters.past.replaced.overlap(table, since, now())
+            && done.stderr.contains("another type for field text since")
     }
 
     /// A collection that the model can follow through a restore in place.
@@ -326,14 +334,39 @@ async fn restore_database(cx: Context) -> Done {
     done.success()
 }
 
+/// Which rows a restore brings back into a collection that stays.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Extent {
+    /// The rows that match a filter come back.
+    Filter,
+    /// All rows of a namespace come back, and its later rows go.
+    Namespace,
+}
+
 async fn restore_rows(cx: Context) -> Done {
+    restore_within(cx, Extent::Filter).await
+}
+
+async fn restore_namespace(cx: Context) -> Done {
+    restore_within(cx, Extent::Namespace).await
+}
+
+async fn restore_within(cx: Context, extent: Extent) -> Done {
     let table = cx.table()?;
+    let number = cx.draw_namespace(&table);
     let client = cx.client()?;
     let moment = cx.moment_of(&table)?;
     let mut rows = read_at(&client, &table, &moment).await?;
     cx.check_moment(&table, &moment, rows.clone());
-    rows.retain(|row| partition_of(row.key) == 0 && cx.chance(0.5));
-    ensure!(!rows.is_empty(), "there were no rows");
+    rows.retain(|row| rows::namespace_of(row.key) == number);
+    let mut absent = Vec::new();
+    match extent {
+        Extent::Filter => rows.retain(|row| partition_of(row.key) == 0 && cx.chance(0.5)),
+        Extent::Namespace => absent = cx.all_keys_in(&table, number)?,
+    }
+    absent.retain(|key| rows.iter().all(|row| row.key != *key));
+    let count = rows.len();
+    ensure!(count > 0, "there were no rows");
     ensure!(
         !cx.model.has_loss(moment.view.from, moment.view.to),
         "the moment may still change"
@@ -344,6 +377,10 @@ async fn restore_rows(cx: Context) -> Done {
     // The model can't represent a row that comes back with null where its write had a value.
     rows.retain(|row| !cx.model.lacks_restored_field(&table, row));
     ensure!(!rows.is_empty(), "all rows lack a field that is back");
+    ensure!(
+        extent == Extent::Filter || rows.len() == count,
+        "a row lacks a field that is back"
+    );
     let keys: Vec<i64> = rows.iter().map(|row| row.key).collect();
     let target = Target::new(&table);
     let past = &cx.disasters.past;
@@ -354,12 +391,7 @@ async fn restore_rows(cx: Context) -> Done {
         "an undo may give the moment other rows"
     );
     let mut refill = None;
-    if cx
-        .model
-        .items(Some(&table))
-        .iter()
-        .any(|item| matches!(item, Item::Field(_)))
-    {
+    if cx.model.had_added_fields(&table) {
         // A restore in place would bring such rows and fields back.
         ensure!(!cx.is_being_replaced(&table), "it is being restored");
         let period = past.refilled.open(&table, now());
@@ -373,20 +405,25 @@ async fn restore_rows(cx: Context) -> Done {
             (Item::Note(row.key), Some(row.note)),
         ]
     };
-    let write = cx.model.begin(Some(&table), rows.iter().flat_map(values));
-    let args = [
-        "restore",
-        "rows",
-        &target.name,
-        "--filter",
-        &format!("key in {keys:?}"),
-        "--at",
-        &moment.text(),
-    ];
+    let deleted = absent
+        .iter()
+        .flat_map(|key| [(Item::Row(*key), None), (Item::Note(*key), None)]);
+    let write = cx
+        .model
+        .begin(Some(&table), rows.iter().flat_map(values).chain(deleted));
+    let namespace = rows::namespace_name(number).unwrap_or_default();
+    let filter = rows::filter("key", &keys);
+    let at = moment.text();
+    let mut args = match extent {
+        Extent::Filter => vec!["restore", "rows", &target.name, "--filter", &filter],
+        Extent::Namespace => vec!["restore", "namespace", &target.name, &namespace],
+    };
+    if extent == Extent::Filter && table.spec.has_namespaces() {
+        args.extend(["--namespace", &namespace]);
+    }
+    args.extend(["--at", &at]);
     let done = cx.admin(cx.home_of(&table.database), &args).await?;
-    // A restore in place can take back a raise of `max_length`, and then the rows may not fit.
-    let is_narrowed = past.replaced.overlap(&table, from, now())
-        && done.stderr.contains("another type for field text since");
+    let is_narrowed = cx.is_narrowed(&table, from, &done);
     cx.require_if(
         target.is_restorable(&cx, &moment) && !is_narrowed,
         Invariant::Copies,

@@ -9,7 +9,7 @@ use prost::Message;
 
 use crate::{
     Client, ConsistencyLevel, Context, Done, Invariant, Operation,
-    model::{Contents, Item, Outcome, Spec, Table, View},
+    model::{Contents, Item, Namespaces, Outcome, Spec, Table, View},
     now, rows,
 };
 
@@ -70,7 +70,7 @@ async fn move_alias(cx: Context) -> Done {
             cx.verify(
                 Invariant::Consistency,
                 cx.model
-                    .check_rows(table, &rows, &View::strong(began, now())),
+                    .check_each_namespace(table, &rows, &View::strong(began, now())),
             );
         }
         Ok(())
@@ -134,23 +134,27 @@ impl Client {
     /// choose the primary keys.
     pub async fn create_table(&self, database: &str) -> anyhow::Result<Table> {
         let cx = &self.cx;
-        let spec = Spec {
+        let is_first = cx.model.tables().is_empty();
+        let mut spec = Spec {
             shards: cx.range(1..3),
-            auto_id: !cx.model.tables().is_empty() && cx.chance(0.4),
+            auto_id: !is_first && cx.chance(0.4),
             partition_key: cx.chance(0.2),
+            ..Spec::PLAIN
         };
+        if cx.layout.namespaces && (is_first || cx.chance(0.7)) {
+            spec.namespaces = cx.pick([Namespaces::InOneShard, Namespaces::Spread])?;
+            spec.partition_key = false;
+        } else if cx.layout.division && is_first {
+            // The bulk rows are only enough for one shard and one partition.
+            spec = Spec::PLAIN;
+        }
         self.create_table_with(database, spec).await
     }
 
     /// Creates and loads a collection with one shard, in which clients choose primary keys and
     /// partitions.
     pub async fn create_plain_table(&self) -> anyhow::Result<Table> {
-        let spec = Spec {
-            shards: 1,
-            auto_id: false,
-            partition_key: false,
-        };
-        self.create_table_with("default", spec).await
+        self.create_table_with("default", Spec::PLAIN).await
     }
 
     /// Creates and loads a collection.
@@ -161,7 +165,10 @@ impl Client {
             .model
             .add_table(database, &name, spec, Contents::new());
         self.note(format_args!("creates {table} with {spec:?}"));
+        let is_spread = spec.namespaces == Namespaces::Spread;
+        let spread = is_spread.then(|| pair("namespace.sharding.enabled", "false"));
         let request = request!(CreateCollectionRequest for table {
+            properties: spread.into_iter().collect(),
             schema: rows::schema(&name, spec).encode_to_vec().into(),
             shards_num: spec.shards,
             num_partitions: if spec.partition_key { 3 } else { 0 },

@@ -125,8 +125,9 @@ async fn prewarm(cx: Context) -> Done {
     let client = cx.client()?;
     let table = cx.table()?;
     client.note(&table);
+    let namespace = rows::namespace_name(cx.draw_namespace(&table));
     Ok(client
-        .call("Prewarm", request!(PrewarmRequest for table {}))
+        .call("Prewarm", request!(PrewarmRequest for table { namespace }))
         .await?)
 }
 
@@ -245,13 +246,19 @@ impl Client {
             Err(error) if error.code == NO_INDEX || error.text.contains("no vector index") => {}
             loaded => return Ok(loaded?),
         }
+        // A collection with a `FLAT` index is not divided.
+        let flat = if self.cx.layout.division {
+            "IVF_FLAT"
+        } else {
+            "FLAT"
+        };
         let index = request!(CreateIndexRequest {
             db_name: database.to_owned(),
             collection_name: name.to_owned(),
             field_name: "vector".to_owned(),
             index_name: VECTOR_INDEX.to_owned(),
             extra_params: vec![
-                pair("index_type", self.cx.pick(["FLAT", "HNSW"])?),
+                pair("index_type", self.cx.pick([flat, "HNSW"])?),
                 pair("metric_type", "L2")
             ],
         });

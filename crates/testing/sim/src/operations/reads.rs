@@ -6,15 +6,11 @@ use futures::future::try_join_all;
 use holdfast_proto::{
     kv::pair,
     milvus::{
-        common::{PlaceholderGroup, PlaceholderType, PlaceholderValue},
-        milvus::{
-            DescribeCollectionResponse, QueryRequest, QueryResults, SearchResults,
-            search_request::SearchInput,
-        },
+        common::KeyValuePair,
+        milvus::{DescribeCollectionResponse, QueryRequest, QueryResults},
         schema::FieldData,
     },
 };
-use prost::Message;
 
 use crate::{
     CallError, Client,
@@ -40,8 +36,8 @@ pub(super) const OPERATIONS: &[Operation] = &[
 const HEALTHY_LAG_MAX: Duration = Duration::from_millis(200);
 /// How old the rows of a Bounded read may be at worst.
 const BOUNDED_LAG_MAX: Duration = Duration::from_secs(5);
-/// A search limit above any collection's number of rows, so that a search finds all of them.
-const TOP_K: &str = "1000";
+/// A part of the message that refuses a read without a namespace.
+const NEEDS_NAMESPACE: &str = "has namespaces";
 
 async fn query(cx: Context) -> Done {
     cx.client()?
@@ -51,7 +47,8 @@ async fn query(cx: Context) -> Done {
 
 async fn get(cx: Context) -> Done {
     let read = Read::draw(&cx)?;
-    let first = cx.pick(cx.model.keys(&read.table))?;
+    let known = cx.model.keys(&read.table).into_iter();
+    let first = cx.pick(known.filter(|key| rows::namespace_of(*key) == read.namespace))?;
     let keys: Vec<i64> = (first..first + 6).collect();
     let field = if read.table.spec.auto_id || cx.chance(0.3) {
         ["key", "tags['key']"][first as usize % 2]
@@ -60,7 +57,7 @@ async fn get(cx: Context) -> Done {
     };
     let rows = read
         .client
-        .query(read.request(&format!("{field} in {keys:?}"), "*"))
+        .query(read.request(&rows::filter(field, &keys), "*"))
         .await?;
     read.check(&rows, &read.view(), &|key| keys.contains(&key));
     Ok(())
@@ -80,7 +77,9 @@ async fn read_after_write(cx: Context) -> Done {
     let reader = cx.client()?;
     let table = cx.table()?;
     let level = draw_level(&cx)?;
-    Read::begin(&reader, &table, level).count().await?;
+    Read::begin(&reader, &table, cx.draw_namespace(&table), level)
+        .count()
+        .await?;
     if cx.chance(0.5) {
         reader.write(&table).await?;
     } else {
@@ -117,12 +116,8 @@ async fn read_in_parallel(cx: Context) -> Done {
 async fn iterate(cx: Context) -> Done {
     let client = cx.client()?;
     let table = cx.table()?;
-    // Look up the collection's id as pymilvus does, so that no page comes from a collection that
-    // has got the name meanwhile.
-    let request = request!(DescribeCollectionRequest for table {});
-    let described: DescribeCollectionResponse = client.call("DescribeCollection", request).await?;
-    let id = pair("collection_id", described.collection_id.to_string());
-    let mut read = Read::begin(&client, &table, Strong);
+    let id = client.id_param(&table).await?;
+    let mut read = Read::begin(&client, &table, cx.draw_namespace(&table), Strong);
     let mut rows = Vec::new();
     let mut first_view = None;
     let mut after = -1;
@@ -153,22 +148,39 @@ fn draw_level(cx: &Context) -> anyhow::Result<ConsistencyLevel> {
 }
 
 /// A read, with what was known when it began.
-struct Read {
-    client: Client,
-    table: Table,
-    level: ConsistencyLevel,
+pub(super) struct Read {
+    pub(super) client: Client,
+    pub(super) table: Table,
+    pub(super) namespace: i64,
+    pub(super) level: ConsistencyLevel,
     began: Duration,
-    timestamp: u64,
+    pub(super) timestamp: u64,
     including: BTreeSet<WriteId>,
 }
 
 impl Read {
-    fn draw(cx: &Context) -> anyhow::Result<Self> {
-        Ok(Self::begin(&cx.client()?, &cx.table()?, draw_level(cx)?))
+    pub(super) fn draw(cx: &Context) -> anyhow::Result<Self> {
+        let client = cx.client()?;
+        let table = cx.table()?;
+        Ok(Self::begin(
+            &client,
+            &table,
+            cx.draw_namespace(&table),
+            draw_level(cx)?,
+        ))
     }
 
-    fn begin(client: &Client, table: &Table, level: ConsistencyLevel) -> Self {
-        client.note(format_args!("{level:?} read of {table}"));
+    pub(super) fn begin(
+        client: &Client,
+        table: &Table,
+        namespace: i64,
+        level: ConsistencyLevel,
+    ) -> Self {
+        let within = rows::namespace_name(namespace).map(|name| format!(" in {name}"));
+        client.note(format_args!(
+            "{level:?} read of {table}{}",
+            within.unwrap_or_default()
+        ));
         let state = &client.cx.operations;
         let mut including = BTreeSet::new();
         // A standby site acknowledges the writes that it forwards before it has them.
@@ -193,6 +205,7 @@ impl Read {
         Self {
             client: client.clone(),
             table: table.clone(),
+            namespace,
             level,
             began: now(),
             timestamp,
@@ -201,7 +214,7 @@ impl Read {
     }
 
     /// What the read has to see, if it ends at this moment.
-    fn view(&self) -> View {
+    pub(super) fn view(&self) -> View {
         let cx = &self.client.cx;
         let lag = match self.level {
             Strong => return View::strong(self.began, now()),
@@ -221,6 +234,7 @@ impl Read {
     fn request(&self, filter: &str, output: &str) -> QueryRequest {
         let table = &self.table;
         request!(QueryRequest for table {
+            namespace: rows::namespace_name(self.namespace),
             expr: filter.to_owned(),
             output_fields: vec![output.to_owned()],
             consistency_level: self.level.into(),
@@ -228,16 +242,19 @@ impl Read {
         })
     }
 
-    fn check(&self, rows: &[Row], view: &View, is_asked: &dyn Fn(i64) -> bool) {
+    pub(super) fn check(&self, rows: &[Row], view: &View, is_asked: &dyn Fn(i64) -> bool) {
+        let cx = &self.client.cx;
+        if self.table.spec.has_namespaces() {
+            cx.count("read of a namespace");
+        }
+        let is_asked = |key| rows::namespace_of(key) == self.namespace && is_asked(key);
         self.verify(
-            self.client
-                .cx
-                .model
-                .check_rows_among(&self.table, rows, view, is_asked),
+            cx.model
+                .check_rows_among(&self.table, rows, view, &is_asked),
         );
     }
 
-    fn verify(&self, checked: Result<(), String>) {
+    pub(super) fn verify(&self, checked: Result<(), String>) {
         let Client { cx, node, .. } = &self.client;
         let checked =
             checked.map_err(|text| format!("{:?} read at {} of {text}", self.level, node.name));
@@ -250,56 +267,19 @@ impl Read {
             .call("Query", self.request("", "count(*)"))
             .await?;
         let count: i64 = answer.fields_data.iter().flat_map(rows::integers).sum();
-        self.verify(
-            self.client
-                .cx
-                .model
-                .check_count(&self.table, count as usize, &self.view()),
-        );
-        Ok(())
-    }
-
-    /// Searches for the rows nearest to the zero vector.
-    async fn search(self) -> Done {
-        let table = &self.table;
-        let origin = PlaceholderValue {
-            tag: "$0".to_owned(),
-            r#type: PlaceholderType::FloatVector.into(),
-            values: vec![vec![0; 4 * rows::DIM].into()],
-            element_level: false,
-        };
-        let vectors = PlaceholderGroup {
-            placeholders: vec![origin],
-        }
-        .encode_to_vec();
-        let request = request!(SearchRequest for table {
-            search_input: Some(SearchInput::PlaceholderGroup(vectors.into())),
-            nq: 1,
-            output_fields: vec!["*".to_owned()],
-            search_params: vec![pair("anns_field", "vector"), pair("topk", TOP_K)],
-            consistency_level: self.level.into(),
-            guarantee_timestamp: self.timestamp,
-        });
-        let answer: SearchResults = self.client.call("Search", request).await?;
-        let hits = answer.results.unwrap_or_default();
-        let rows = self.client.decode(&hits.fields_data);
-        self.check(&rows, &self.view(), &|_| true);
-        let distances: Vec<f32> = rows
-            .iter()
-            .map(|row| row.vector.iter().map(|x| x * x).sum())
-            .collect();
-        if distances != hits.scores || !distances.is_sorted() {
-            self.verify(Err(format!(
-                "{table}: hits at {distances:?} have the scores {:?}",
-                hits.scores
-            )));
-        }
+        self.verify(self.client.cx.model.check_count(
+            &self.table,
+            self.namespace,
+            count as usize,
+            &self.view(),
+        ));
         Ok(())
     }
 }
 
 impl Client {
-    /// Reads all rows of the collection `name`, without checking them against the model.
+    /// Reads all rows of the collection `name`, without checking them against the model. If it has
+    /// namespaces, they are read one after the other.
     pub async fn read_all(
         &self,
         database: &str,
@@ -313,7 +293,24 @@ impl Client {
             output_fields: vec!["*".to_owned()],
             consistency_level: level.into(),
         });
-        self.query(request).await
+        match self.query(request.clone()).await {
+            Err(error) if error.text.contains(NEEDS_NAMESPACE) => {}
+            read => return read,
+        }
+        let mut all = Vec::new();
+        for number in rows::NAMESPACES {
+            let namespace = rows::namespace_name(number);
+            let rows = self
+                .query(QueryRequest {
+                    namespace,
+                    ..request.clone()
+                })
+                .await?;
+            self.cx
+                .verify(Invariant::Consistency, rows::check_namespace(&rows, number));
+            all.extend(rows);
+        }
+        Ok(all)
     }
 
     /// Compares a Strong read of all rows with the model.
@@ -323,18 +320,20 @@ impl Client {
 
     /// Like [`Self::check_table`], at any consistency level.
     pub async fn check_level(&self, table: &Table, level: ConsistencyLevel) -> Done {
-        let read = Read::begin(self, table, level);
-        let rows = self
-            .query(read.request("tags['serials'][0] > 0", "*"))
-            .await?;
-        read.check(&rows, &read.view(), &|_| true);
+        for namespace in table.spec.namespace_numbers() {
+            let read = Read::begin(self, table, namespace, level);
+            let rows = self
+                .query(read.request("tags['serials'][0] > 0", "*"))
+                .await?;
+            read.check(&rows, &read.view(), &|_| true);
+        }
         Ok(())
     }
 
     /// Like [`Self::check_level`] over REST, where a client can't send the timestamp of its last write.
     pub async fn check_over_rest(&self, table: &Table, level: ConsistencyLevel) -> Done {
-        let read = Read::begin(self, table, level);
-        let request = serde_json::json!({
+        let read = Read::begin(self, table, self.cx.draw_namespace(table), level);
+        let mut request = serde_json::json!({
             "dbName": table.database,
             "collectionName": table.name(),
             "filter": "serial > 0",
@@ -342,6 +341,10 @@ impl Client {
             "limit": 1000,
             "consistencyLevel": level.as_str_name(),
         });
+        if let Some(name) = rows::namespace_name(read.namespace) {
+            // The name of a partition stands for the namespace.
+            request["partitionNames"] = serde_json::json!([name]);
+        }
         let answer = self.node.rest("entities/query", &request).await?;
         let rows = answer.as_array().into_iter().flatten().map(Row::from_json);
         read.check(&rows.collect::<Result<Vec<_>, _>>()?, &read.view(), &|_| {
@@ -352,8 +355,20 @@ impl Client {
 
     /// Compares a Strong count and a Strong search with the model.
     pub async fn check_count_and_search(&self, table: &Table) -> Done {
-        Read::begin(self, table, Strong).count().await?;
-        Read::begin(self, table, Strong).search().await
+        for namespace in table.spec.namespace_numbers() {
+            Read::begin(self, table, namespace, Strong).count().await?;
+            Read::begin(self, table, namespace, Strong).search().await?;
+        }
+        Ok(())
+    }
+
+    /// Looks up the id of a collection for an iterator, as pymilvus does, so that no page comes from a
+    /// collection that has got the name meanwhile.
+    pub(super) async fn id_param(&self, table: &Table) -> Result<KeyValuePair, CallError> {
+        let request = request!(DescribeCollectionRequest for table {});
+        let described: DescribeCollectionResponse =
+            self.call("DescribeCollection", request).await?;
+        Ok(pair("collection_id", described.collection_id.to_string()))
     }
 
     async fn query(&self, request: QueryRequest) -> Result<Vec<Row>, CallError> {
@@ -361,7 +376,7 @@ impl Client {
         Ok(self.decode(&answer.fields_data))
     }
 
-    fn decode(&self, columns: &[FieldData]) -> Vec<Row> {
+    pub(super) fn decode(&self, columns: &[FieldData]) -> Vec<Row> {
         let rows = Row::from_columns(columns);
         rows.inspect_err(|error| self.cx.violation(Invariant::Durability, error))
             .unwrap_or_default()

@@ -137,7 +137,7 @@ pub(super) async fn some_partition(cx: &Context, table: &Table) -> anyhow::Resul
 
 async fn fill_partition(cx: &Context, table: &Table) -> anyhow::Result<i64> {
     ensure!(
-        !table.spec.partition_key && !table.spec.auto_id,
+        !table.spec.partition_key && !table.spec.auto_id && !table.spec.has_namespaces(),
         "{table} has no partitions of clients"
     );
     let number = cx.client()?.create_partition(table).await?;

@@ -17,6 +17,7 @@ pub(super) const OPERATIONS: &[Operation] = &[
     operation!(Rows, 8, delete, calls: &["Delete"]),
     operation!(Rows, 3, delete_by_filter),
     operation!(Definition, 3, insert_large_rows),
+    operation!(Definition, 10, insert_bulk_of_large_rows, applies: |layout| layout.division),
     operation!(Definition, 5, truncate, calls: &["TruncateCollection"]),
 ];
 
@@ -30,6 +31,10 @@ async fn insert_large_rows(cx: Context) -> Done {
     cx.client()?.write_large_rows(&table, &keys).await
 }
 
+async fn insert_bulk_of_large_rows(cx: Context) -> Done {
+    cx.client()?.write_bulk(&table_with_own_keys(&cx)?).await
+}
+
 async fn upsert(cx: Context) -> Done {
     let client = cx.client()?;
     let table = table_with_own_keys(&cx)?;
@@ -38,6 +43,7 @@ async fn upsert(cx: Context) -> Done {
     cx.model.expect_atomic(write);
     let request = request!(UpsertRequest for table {
         partition_name: partition_name(&keys),
+        namespace: namespace_name(&keys),
         fields_data: rows::to_columns(&rows, table.spec),
         num_rows: rows.len() as u32,
     });
@@ -89,19 +95,24 @@ pub(super) fn partition_name(keys: &[i64]) -> String {
     rows::partition_name(rows::partition_of(keys[0]))
 }
 
+fn namespace_name(keys: &[i64]) -> Option<String> {
+    rows::namespace_name(rows::namespace_of(keys[0]))
+}
+
 impl Context {
-    /// Draws random keys that all belong to one partition.
+    /// Draws random keys that all belong to one partition or namespace.
     pub(super) fn draw_keys(&self, table: &Table, count: Range<usize>) -> Vec<i64> {
         let count = self.range(count);
+        let namespace = self.draw_namespace(table);
         if table.spec.auto_id {
-            return (0..count.min(24)).map(|_| self.model.serial()).collect();
+            return rows::keys_in(namespace, (0..count.min(24)).map(|_| self.model.serial()));
         }
         let named = self
             .pick(self.partitions(table))
             .ok()
             .filter(|_| self.chance(0.4));
         let keys = (0..count).map(|_| self.range(rows::keys_of(named.unwrap_or(0))));
-        keys.collect::<BTreeSet<_>>().into_iter().collect()
+        rows::keys_in(namespace, keys.collect::<BTreeSet<_>>())
     }
 }
 
@@ -112,7 +123,7 @@ impl Client {
             .await
     }
 
-    /// Inserts rows with these keys of one partition.
+    /// Inserts rows with these keys of one partition or namespace.
     pub async fn write_keys(&self, table: &Table, keys: &[i64]) -> Done {
         let begun = self.begin_rows(table, keys, self.cx.model.serial());
         self.insert(table, keys, begun).await
@@ -131,6 +142,20 @@ impl Client {
         self.insert(table, keys, begun).await
     }
 
+    /// Inserts and flushes enough rows for a division, if segments are tiny.
+    pub async fn write_bulk(&self, table: &Table) -> Done {
+        let mut keys = rows::keys_in(self.cx.draw_namespace(table), rows::BULK_IDS);
+        if table.spec.has_namespaces() {
+            // A namespace needs far fewer rows to get its own segments.
+            keys.truncate(keys.len() / 8);
+        }
+        for keys in keys.chunks(keys.len() / 4) {
+            self.write_keys(table, keys).await?;
+            self.flush(table).await?;
+        }
+        Ok(())
+    }
+
     /// Changes one field of these rows with a partial upsert.
     pub async fn write_notes(&self, table: &Table, keys: &[i64]) -> Done {
         let note = self.cx.model.serial();
@@ -142,8 +167,9 @@ impl Client {
         self.cx.model.expect_atomic(write);
         let request = request!(UpsertRequest for table {
             partition_name: partition_name(keys),
+            namespace: namespace_name(keys),
             fields_data: vec![
-                rows::integer_column("id", keys.to_vec()),
+                rows::integer_column("id", rows::ids_of(keys)),
                 rows::integer_column("note", vec![note; keys.len()]),
             ],
             num_rows: keys.len() as u32,
@@ -172,6 +198,7 @@ impl Client {
         self.cx.model.expect_atomic(write);
         let request = request!(InsertRequest for table {
             partition_name: partition_name(keys),
+            namespace: namespace_name(keys),
             fields_data: rows::to_columns(&rows, table.spec),
             num_rows: rows.len() as u32,
         });
@@ -180,10 +207,14 @@ impl Client {
     }
 
     async fn delete(&self, table: &Table, field: &str, keys: &[i64]) -> Done {
-        let expr = format!("{field} in {keys:?}");
-        self.note(format_args!("deletes {expr} of {table}"));
+        let expr = rows::filter(field, keys);
+        self.note(format_args!("deletes {field} in {keys:?} of {table}"));
         let write = self.cx.model.begin_rows(table, keys, None, &[]);
-        let request = request!(DeleteRequest for table { expr, consistency_level: ConsistencyLevel::Strong.into() });
+        let request = request!(DeleteRequest for table {
+            expr,
+            namespace: namespace_name(keys),
+            consistency_level: ConsistencyLevel::Strong.into(),
+        });
         let result = self.call("Delete", request).await;
         if field != "id" {
             // A delete by filter writes nothing for the rows that it does not find, so it
@@ -242,6 +273,9 @@ impl Client {
             .sessions
             .borrow_mut()
             .insert(table.scope, (write, result?.timestamp));
+        if table.spec.has_namespaces() {
+            self.cx.count("write to a namespace");
+        }
         if self.node.is_running() {
             state
                 .acknowledged

@@ -46,7 +46,7 @@ fn acknowledged_rows_are_there_once(books: &Books) {
     let counts = [0, 1, 2].map(|count| {
         books
             .model
-            .check_count(&books.table, count, &strong())
+            .check_count(&books.table, 0, count, &strong())
             .is_ok()
     });
     assert_eq!(counts, [false, true, false]);
@@ -171,13 +171,8 @@ struct Books {
 impl Books {
     fn new() -> Self {
         let model = Model::new(tick);
-        let spec = Spec {
-            shards: 1,
-            auto_id: false,
-            partition_key: false,
-        };
         Self {
-            table: model.add_table("default", "books", spec, Contents::new()),
+            table: model.add_table("default", "books", Spec::PLAIN, Contents::new()),
             model,
         }
     }

@@ -17,8 +17,7 @@ use crate::{
 
 pub(super) const SPEC: Spec = Spec {
     shards: 2,
-    auto_id: false,
-    partition_key: false,
+    ..Spec::PLAIN
 };
 const WRITE_INTERVAL: Duration = Duration::from_millis(250);
 const READ_INTERVAL: Duration = Duration::from_millis(500);
