@@ -10,6 +10,7 @@ import statistics
 import sys
 import time
 from collections.abc import Iterator
+from contextlib import AbstractContextManager
 from pathlib import Path
 
 import clients
@@ -107,26 +108,29 @@ def stored(setup: Setup, rows: int, dim: int) -> Stored:
         return Stored(home, saved["queries"], saved["truth"], saved["filtered"], rows * dim * 4 // MIB)
 
 
-@contextlib.contextmanager
-def from_bucket(setup: Setup, data: Stored, memory_mib: int, cache_mib: int) -> Iterator[Container]:
+def from_bucket(setup: Setup, data: Stored, memory_mib: int, cache_mib: int) -> AbstractContextManager[Container]:
     """A server with an empty cache, whose objects are in a bucket that delays each request."""
-    port, bucket = free_port(), Companion("the bucket", data.folder / "bucket.log")
+    settings = {"stream_node__archive": "false", "store__cache_bytes_max": str(cache_mib * MIB)}
+    return on_bucket(setup.container_in(data.folder, memory_mib, setup.cgroup, **settings), DELAY)
+
+
+@contextlib.contextmanager
+def on_bucket(container: Container, delay: float) -> Iterator[Container]:
+    """Starts the container with an empty cache, and serves its folder of objects to it as a bucket."""
+    folder = container.server.data_dir
+    port, bucket = free_port(), Companion("the bucket", folder.with_name("bucket.log"))
     program, endpoint = Path(__file__).with_name("folder_bucket.py"), f"http://127.0.0.1:{port}"
-    command = [sys.executable, str(program), str(data.folder / "data" / "objects"), str(port), str(DELAY)]
-    container = setup.container_in(
-        data.folder,
-        memory_mib,
-        setup.cgroup,
-        stream_node__archive="false",
-        store__kind="s3",
-        store__s3__bucket=BUCKET,
-        store__s3__endpoint=endpoint,
-        store__cache_bytes_max=str(cache_mib * MIB),
-    )
-    container.server.env |= {"AWS_ACCESS_KEY_ID": ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": SECRET_KEY}
-    shutil.rmtree(data.folder / "data" / "cache", ignore_errors=True)
+    command = [sys.executable, str(program), str(folder / "objects"), str(port), str(delay)]
+    container.server.env |= {
+        "HOLDFAST_STORE__KIND": "s3",
+        "HOLDFAST_STORE__S3__BUCKET": BUCKET,
+        "HOLDFAST_STORE__S3__ENDPOINT": endpoint,
+        "AWS_ACCESS_KEY_ID": ACCESS_KEY,
+        "AWS_SECRET_ACCESS_KEY": SECRET_KEY,
+    }
+    shutil.rmtree(folder / "cache", ignore_errors=True)
     with contextlib.ExitStack() as stack:
-        stack.callback(shutil.rmtree, data.folder / "data" / "cache", ignore_errors=True)
+        stack.callback(shutil.rmtree, folder / "cache", ignore_errors=True)
         stack.callback(bucket.stop)
         bucket.launch(command, f"{endpoint}/{BUCKET}?list-type=2&prefix=none/")
         yield stack.enter_context(container)
