@@ -186,7 +186,7 @@ impl CollectionSchema {
         self.fields.iter().any(FieldSchema::is_stored_key)
     }
 
-    /// All fields except the one with the stored keys.
+    /// The collection's fields, without the hidden field that has the stored keys.
     pub fn visible_fields(&self) -> impl Iterator<Item = &FieldSchema> + Clone {
         self.fields.iter().filter(|field| !field.is_stored_key())
     }

@@ -41,7 +41,7 @@ impl Sector {
         self.0.ilog2() / 4
     }
 
-    /// One of the sector's children, counted from 0.
+    /// The sector's child with the number `which`, counted from 0.
     #[must_use]
     pub fn child(self, which: usize) -> Self {
         Self(self.0 << 4 | (which % Self::CHILDREN) as u64)

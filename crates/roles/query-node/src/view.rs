@@ -114,7 +114,7 @@ pub(crate) struct View {
     /// See [`ServedShard::reset`].
     pub(crate) generation: u64,
     pub(crate) selections: Selections,
-    /// One for each segment of the manifest.
+    /// The outline of each segment, in the order of the manifest's entries.
     pub(crate) outlines: Vec<Arc<Outline>>,
 }
 

@@ -13,7 +13,7 @@ use crate::resolve::parse_namespace;
 pub(super) enum RowNamespaces {
     /// The collection has no namespaces.
     None,
-    /// All rows go to this namespace.
+    /// All rows of the write go to this namespace.
     One(Namespace),
     /// The namespace of each row of an import.
     Each(Vec<Namespace>),
