@@ -12,6 +12,7 @@ macro_rules! scenario {
     };
 }
 
+mod changes;
 mod drills;
 mod drops;
 mod found;
@@ -41,6 +42,7 @@ impl Scenario {
             found::SCENARIOS,
             growth::SCENARIOS,
             drops::SCENARIOS,
+            changes::SCENARIOS,
             disasters::SCENARIOS,
             disasters::HISTORY_SCENARIOS,
             disasters::SALVAGE_SCENARIOS,
