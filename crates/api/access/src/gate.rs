@@ -6,7 +6,12 @@
 mod refusals;
 mod throttle;
 
-use std::{collections::HashMap, net::IpAddr, sync::Arc, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    net::IpAddr,
+    sync::Arc,
+    time::Duration,
+};
 
 use holdfast_meta::{MetaError, MetaStore};
 use holdfast_runtime::{Clock, CpuPool, PoolError, Secret};
@@ -141,6 +146,8 @@ pub struct Gate {
     verified: Mutex<HashMap<String, Verified>>,
     throttle: LoginThrottle,
     refusals: RefusalLog,
+    /// The missing roles that were logged. Their names come from the settings, so they are few.
+    missing_roles: Mutex<HashSet<String>>,
     verifying: Arc<Semaphore>,
 }
 
@@ -194,6 +201,7 @@ impl Gate {
             verified: Mutex::default(),
             throttle: LoginThrottle::default(),
             refusals: RefusalLog::default(),
+            missing_roles: Mutex::default(),
             verifying: Arc::new(Semaphore::new(VERIFIED_AT_ONCE)),
         }))
     }
@@ -396,7 +404,14 @@ impl Gate {
     }
 
     fn external(&self, identity: Arc<Identity>) -> Principal {
-        let account = self.access.directory().external_account(&identity);
+        let directory = self.access.directory();
+        // A role may be created after the server has started, so only a login shows that it is missing.
+        for role in &identity.roles {
+            if directory.role(role).is_none() && self.missing_roles.lock().insert(role.clone()) {
+                tracing::warn!(%role, "group_roles or subject_roles names an access role that does not exist; create it, or correct the setting");
+            }
+        }
+        let account = directory.external_account(&identity);
         Principal::External(account, identity)
     }
 

@@ -8,11 +8,9 @@ use holdfast_meta::{
 };
 use holdfast_node_api::coordinator::CollectionName;
 use holdfast_types::Failure;
+pub use holdfast_types::namespace::DEFAULT_PARTITION;
 
 use crate::{Caller, past};
-
-/// Name of the partition for rows of requests that name none.
-pub const DEFAULT_PARTITION: &str = "_default";
 
 /// The full name of a collection in a request, whether the collection exists or not. Refuses names
 /// that no collection can have, so that later messages never echo a name of unlimited length.

@@ -16,7 +16,7 @@ use futures::{
     future::{BoxFuture, Shared},
 };
 use holdfast_runtime::{CpuPool, MemoryBudget, MemoryKind, Reservation};
-use holdfast_types::{Code, Failure};
+use holdfast_types::{Code, Failure, ModelCause};
 use parking_lot::Mutex;
 
 use self::{encoder::Encoder, files::Progress};
@@ -117,12 +117,17 @@ impl LocalModels {
         let Ok(result) = tokio::time::timeout(patience, loading.result.clone()).await else {
             let received = loading.progress.received.load(Relaxed);
             let total = loading.progress.total.load(Relaxed);
+            let mib = |bytes: u64| u16::try_from(bytes.div_ceil(1 << 20)).unwrap_or(u16::MAX);
+            let cause = ModelCause::Downloading {
+                received_mib: mib(received),
+                total_mib: mib(total),
+            };
             return Err(Failure::new(
                 Code::Unavailable,
                 format!(
                     "local model {name}: it is not ready yet, try again; downloaded bytes: {received} of {total}"
                 ),
-            ));
+            ).caused_by(cause));
         };
         // The next call after a failure begins a new attempt.
         let model = result.inspect_err(|_| {
@@ -146,10 +151,10 @@ impl LocalModels {
             let models = Arc::clone(self);
             let progress = Arc::clone(&progress);
             async move {
-                let loaded = models
-                    .load(&name, &progress)
-                    .await
-                    .map_err(|it| it.within(format_args!("local model {name}")));
+                let loaded = models.load(&name, &progress).await.map_err(|it| {
+                    it.within(format_args!("local model {name}"))
+                        .caused_by(ModelCause::Unavailable)
+                });
                 loaded
                     .map(Arc::new)
                     .inspect_err(|error| tracing::warn!(%error, "a model can't be loaded"))

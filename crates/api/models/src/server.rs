@@ -2,7 +2,7 @@
 
 use std::{fmt, time::Duration};
 
-use holdfast_types::{Code, Failure};
+use holdfast_types::{Code, Failure, ModelCause};
 use reqwest::{
     Client, StatusCode,
     header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue},
@@ -33,8 +33,7 @@ impl fmt::Debug for Server {
 
 impl Server {
     pub(crate) fn new(url: &str, key: Option<String>, timeout: Duration) -> Result<Self, String> {
-        // Fails if a provider is installed already, which then stays: this is only the default.
-        drop(rustls::crypto::ring::default_provider().install_default());
+        holdfast_tls::install_provider();
         let key = key.filter(|key| !key.is_empty());
         let authorization = key.as_ref().map(|key| {
             let mut value = HeaderValue::from_str(&format!("Bearer {key}"))
@@ -78,11 +77,12 @@ impl Server {
         }
         let unreachable = |error: reqwest::Error| {
             tracing::warn!(%error, "a model server does not answer");
-            self.wrong(if error.is_timeout() {
-                "it did not answer in time"
+            if error.is_timeout() {
+                self.wrong("it did not answer in time")
             } else {
-                "it can't be reached"
-            })
+                self.wrong("it can't be reached")
+                    .caused_by(ModelCause::Unavailable)
+            }
         };
         let mut answer = call.send().await.map_err(unreachable)?;
         let status = answer.status();
@@ -125,10 +125,16 @@ impl Server {
             // In quotes, as all text that may be a user's.
             format!(": {:?}", excerpt.trim())
         };
-        Failure::new(
+        let failure = Failure::new(
             code,
             format!("model server {} answers {status}{excerpt}", self.url),
-        )
+        );
+        match status {
+            StatusCode::BAD_REQUEST
+            | StatusCode::PAYLOAD_TOO_LARGE
+            | StatusCode::UNPROCESSABLE_ENTITY => failure.caused_by(ModelCause::TextRefused),
+            _ => failure,
+        }
     }
 
     /// Builds the failure for an unusable response.

@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use holdfast_types::{Code, Failure};
+use holdfast_types::{Code, Failure, ModelCause};
 
 use crate::milvus::common::{ErrorCode, Status};
 
@@ -16,6 +16,8 @@ const INTERNAL_TEXT: &str = "internal error, the log of the server says more";
 /// Clients recognise the message of an invalid request by this text, at its end or before the
 /// values in question.
 const INVALID: &str = "invalid parameter";
+/// The key of `extra_info` that has a [`ModelCause`].
+const MODEL_CAUSE: &str = "model_cause";
 
 /// How clients see one kind of failure.
 struct PublicError {
@@ -91,17 +93,47 @@ pub fn ok() -> Status {
 pub fn from_failure(failure: &Failure) -> Status {
     let public_error = public_error(failure.code);
     let text = public_text(failure);
+    let mut extra_info = HashMap::new();
+    if public_error.is_input_error {
+        extra_info.insert("is_input_error".to_owned(), "true".to_owned());
+    }
+    if let Some(cause) = failure.model_cause {
+        extra_info.insert(MODEL_CAUSE.to_owned(), model_cause_text(cause));
+    }
     Status {
         error_code: public_error.legacy.into(),
         reason: text.clone(),
         code: public_error.code,
         retriable: public_error.retriable,
         detail: text,
-        extra_info: if public_error.is_input_error {
-            HashMap::from([("is_input_error".to_owned(), "true".to_owned())])
-        } else {
-            HashMap::new()
-        },
+        extra_info,
+    }
+}
+
+fn model_cause_text(cause: ModelCause) -> String {
+    match cause {
+        ModelCause::Unavailable => "unavailable".to_owned(),
+        ModelCause::TextRefused => "text_refused".to_owned(),
+        ModelCause::Downloading {
+            received_mib,
+            total_mib,
+        } => format!("downloading {received_mib}/{total_mib}"),
+    }
+}
+
+/// Reads the cause that [`from_failure`] has written. Milvus and releases before 0.5.0 send none.
+#[must_use]
+pub fn model_cause(status: &Status) -> Option<ModelCause> {
+    match status.extra_info.get(MODEL_CAUSE)?.as_str() {
+        "unavailable" => Some(ModelCause::Unavailable),
+        "text_refused" => Some(ModelCause::TextRefused),
+        other => {
+            let (received, total) = other.strip_prefix("downloading ")?.split_once('/')?;
+            Some(ModelCause::Downloading {
+                received_mib: received.parse().ok()?,
+                total_mib: total.parse().ok()?,
+            })
+        }
     }
 }
 
@@ -273,5 +305,22 @@ mod tests {
         let status = tonic_status(&Failure::new(Code::Unsupported, "Import is not built"));
         assert_eq!(status.code(), tonic::Code::Unimplemented);
         assert_eq!(status.message(), "Import is not built");
+    }
+
+    #[test]
+    fn a_client_learns_what_a_model_has_to_do_with_a_failure() {
+        let downloading = ModelCause::Downloading {
+            received_mib: 3,
+            total_mib: 90,
+        };
+        for cause in [
+            ModelCause::Unavailable,
+            ModelCause::TextRefused,
+            downloading,
+        ] {
+            let failure = Failure::invalid("no").caused_by(cause).within("function f");
+            assert_eq!(model_cause(&from_failure(&failure)), Some(cause));
+        }
+        assert_eq!(model_cause(&from_failure(&Failure::invalid("no"))), None);
     }
 }

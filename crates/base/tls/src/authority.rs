@@ -1,9 +1,9 @@
 //! A certificate authority whose certificate and key are two files in a folder.
 
 use std::{
-    fs::{self, OpenOptions},
+    fs::{self, File, Permissions},
     io::{self, Write},
-    os::unix::fs::OpenOptionsExt,
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
 };
 
@@ -160,26 +160,25 @@ fn files(dir: &Path, name: &str) -> (PathBuf, PathBuf) {
     )
 }
 
-/// Replaces the file in one step, so that nobody reads half of it.
 fn write(file: &Path, text: &str, mode: u32) -> Result<(), IssueError> {
-    let unfinished = file.with_extension("tmp");
-    let writing = || {
-        // One that was left behind may be readable by others.
-        match fs::remove_file(&unfinished) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
-        let mut options = OpenOptions::new();
-        let mut out = options
-            .write(true)
-            .create_new(true)
-            .mode(mode)
-            .open(&unfinished)?;
-        out.write_all(text.as_bytes())?;
-        out.sync_all()?;
-        fs::rename(&unfinished, file)
-    };
-    writing().map_err(about(file))
+    replace_file(file, text.as_bytes(), mode).map_err(about(file))
+}
+
+/// Replaces a file durably and in one step. The content is never readable by more users than `mode`
+/// allows, so it may be a secret.
+///
+/// # Errors
+/// The file's folder can't be written.
+pub fn replace_file(file: &Path, content: &[u8], mode: u32) -> io::Result<()> {
+    let file = std::path::absolute(file)?;
+    let parent = file.parent().unwrap_or(&file);
+    let mut draft = tempfile::Builder::new()
+        .permissions(Permissions::from_mode(mode))
+        .tempfile_in(parent)?;
+    draft.write_all(content)?;
+    draft.as_file().sync_all()?;
+    draft.persist(&file)?;
+    File::open(parent)?.sync_all()
 }
 
 pub(crate) fn about(file: &Path) -> impl FnOnce(io::Error) -> IssueError {

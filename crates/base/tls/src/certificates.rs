@@ -250,6 +250,13 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
+/// Makes this crate's cryptography the default of the process. Call it before building an HTTP
+/// client, because `reqwest` is compiled without any.
+pub fn install_provider() {
+    // This fails only if a provider is installed already, which then stays.
+    drop(Arc::unwrap_or_clone(provider()).install_default());
+}
+
 fn client_verifier(cas: &Arc<RootCertStore>) -> Result<Arc<dyn ClientCertVerifier>, String> {
     WebPkiClientVerifier::builder_with_provider(Arc::clone(cas), provider())
         .build()

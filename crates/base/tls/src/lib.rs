@@ -27,7 +27,7 @@ pub mod status;
 #[cfg(test)]
 mod tests;
 
-pub use certificates::{CertificateError, Certificates};
+pub use certificates::{CertificateError, Certificates, install_provider};
 pub use connection::Connection;
 pub use connector::Connector;
 pub use listener::{Acceptor, Listener};

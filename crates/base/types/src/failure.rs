@@ -114,6 +114,24 @@ impl Code {
     }
 }
 
+/// What an embedding model has to do with a failure. Commands act on it, so the public status carries it.
+///
+/// The numbers are small, so that a [`Failure`] needs no more memory with a cause than without.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ModelCause {
+    /// The model can't be reached or loaded, and waiting may never help.
+    Unavailable,
+    /// The model is still being downloaded or loaded.
+    Downloading {
+        /// How many MiB have arrived.
+        received_mib: u16,
+        /// The size of the model in MiB, or 0 while it is unknown.
+        total_mib: u16,
+    },
+    /// A model server has refused the texts of a call, and not the call itself.
+    TextRefused,
+}
+
 /// A failure that crosses a crate or process boundary: its kind, and a message for people.
 ///
 /// The message says what was wrong, who caused it and what to do. It starts in lower case and has
@@ -124,6 +142,8 @@ pub struct Failure {
     pub code: Code,
     /// The message for people.
     pub message: String,
+    /// Set if a model is the reason. Calls between nodes do not carry it.
+    pub model_cause: Option<ModelCause>,
 }
 
 impl Failure {
@@ -132,6 +152,7 @@ impl Failure {
         Self {
             code,
             message: message.into(),
+            model_cause: None,
         }
     }
 
@@ -143,6 +164,13 @@ impl Failure {
     /// A bug in Holdfast.
     pub fn internal(message: impl Into<String>) -> Self {
         Self::new(Code::Internal, message)
+    }
+
+    /// The same failure, with a model as its reason.
+    #[must_use]
+    pub fn caused_by(mut self, cause: ModelCause) -> Self {
+        self.model_cause = Some(cause);
+        self
     }
 
     /// The same failure, with `context` and a colon before its message.

@@ -19,6 +19,7 @@
 //! | [`resource_group`]  | how many nodes a resource group has                          |
 //! | [`pinned_segments`] | segments that an operator has placed on certain nodes        |
 //! | [`limits`]          | the limits that every input is checked against               |
+//! | [`plural`]          | a number with its noun, for messages                         |
 //! | [`name`]            | the characters that names may contain                        |
 //! | [`failure`]         | what went wrong, in terms of what the caller can do about it |
 //! | [`backup`]          | what is asked and answered about backups                     |
@@ -36,6 +37,7 @@ pub mod minhash;
 pub mod name;
 pub mod namespace;
 pub mod pinned_segments;
+pub mod plural;
 pub mod query_vector;
 pub mod resource_group;
 pub mod schema;
@@ -47,7 +49,7 @@ pub mod value;
 
 pub use bm25::Bm25Params;
 pub use data_type::{Category, DataType, VectorType};
-pub use failure::{Code, Coded, Failure, root_cause};
+pub use failure::{Code, Coded, Failure, ModelCause, root_cause};
 pub use file_role::FileRole;
 pub use ids::{
     ChannelId, CollectionId, DatabaseId, Epoch, FieldId, FunctionId, IndexId, LogSegment, Lsn,
@@ -57,6 +59,7 @@ pub use metric::Metric;
 pub use minhash::{MinHashFunction, MinHashParams};
 pub use namespace::Namespace;
 pub use pinned_segments::PinnedSegments;
+pub use plural::counted;
 pub use query_vector::QueryVector;
 pub use resource_group::ResourceGroupSize;
 pub use schema::{CollectionSchema, FieldSchema, FunctionKind, FunctionSchema, StructSchema};

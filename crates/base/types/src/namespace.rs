@@ -15,6 +15,11 @@ use crate::{CollectionSchema, DataType, Failure, FieldId, FieldSchema, Pk, PkLis
 pub const STORED_KEY_FIELD: &str = "$key";
 /// Name of the column of a file that has the namespace of each row.
 pub const NAMESPACE_COLUMN: &str = "$namespace";
+/// Name of the partition that every collection has. No namespace can have it.
+pub const DEFAULT_PARTITION: &str = "_default";
+/// Collection property: with `false`, the rows of a namespace are spread over all shards by key. It
+/// is fixed when the collection is created.
+pub const NAMESPACE_SHARDING: &str = "namespace.sharding.enabled";
 /// Maximum length of a namespace's name in bytes.
 pub const NAME_BYTES_MAX: usize = 255;
 /// Number of hexadecimal digits of the hash with which a stored key begins.
@@ -37,7 +42,7 @@ impl Namespace {
     /// The namespace of this name.
     ///
     /// # Errors
-    /// `InvalidArgument` if the name is empty, too long, or has a control character.
+    /// `InvalidArgument` if the name is empty, too long or `_default`, or has a control character.
     pub fn new(name: &str) -> Result<Self, Failure> {
         if name.is_empty() || name.len() > NAME_BYTES_MAX {
             return Err(Failure::invalid(format!(
@@ -48,6 +53,11 @@ impl Namespace {
         if name.contains(char::is_control) {
             return Err(Failure::invalid(format!(
                 "the name of a namespace must have no control characters: {name:?}"
+            )));
+        }
+        if name == DEFAULT_PARTITION {
+            return Err(Failure::invalid(format!(
+                "a namespace can't be called {name}, because clients send that name when they mean none: choose another"
             )));
         }
         let prefix = format!("{:08x}{name}{SEPARATOR}", hash_of_name(name.as_bytes()));
@@ -306,7 +316,14 @@ mod tests {
 
     #[test]
     fn a_name_cannot_reach_into_another_namespace() {
-        for name in ["", "a\u{1e}", "a\u{1f}", "a\n", &"n".repeat(256)] {
+        for name in [
+            "",
+            "_default",
+            "a\u{1e}",
+            "a\u{1f}",
+            "a\n",
+            &"n".repeat(256),
+        ] {
             assert!(Namespace::new(name).is_err(), "{name:?}");
         }
     }

@@ -82,7 +82,9 @@ fn fallback(code: Code) -> Option<Code> {
 /// The status that carries a failure, with this metadata beside it.
 #[must_use]
 pub fn to_status(failure: Failure, mut metadata: MetadataMap) -> Status {
-    let Failure { code, mut message } = failure;
+    let Failure {
+        code, mut message, ..
+    } = failure;
     message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
     let known = fallback(code).unwrap_or(code);
     metadata.insert(CODE, number(known).into());

@@ -42,7 +42,8 @@ impl KnownViews {
     /// Returns the last known metadata of a log. `None` if no segment of the log is known, or a
     /// record is damaged.
     pub(crate) fn get(&self, log: ChannelId) -> Option<LogView> {
-        let (keys, prefix) = (self.keys.lock(), log_prefix(log));
+        let keys = self.keys.lock();
+        let prefix = log_prefix(log);
         let records = keys.iter().filter(|(key, _)| key.starts_with(&prefix));
         let view = LogView::read(log, records.map(|(key, value)| (key.as_str(), value)));
         view.ok().filter(|view| view.last().is_some())

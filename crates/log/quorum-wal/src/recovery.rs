@@ -51,7 +51,8 @@ impl Recovery<'_> {
         let mut nodes = self.network.nodes.clone();
         let mut recoverer =
             Recoverer::new(self.recover_options()).beginning_after(self.before_first);
-        let (now, started) = (|| self.began.elapsed(), Instant::now());
+        let now = || self.began.elapsed();
+        let started = Instant::now();
         let seen = nodes.borrow_and_update().clone();
         let mut actions = recoverer.step(RecoverEvent::Nodes(seen.nodes, seen.lost_disks), now());
         actions.extend(recoverer.step(RecoverEvent::Start, now()));

@@ -36,6 +36,9 @@ use crate::{
 
 /// Time between two attempts to reach a log-node.
 const POLL_EVERY: Duration = Duration::from_secs(1);
+/// The longest time between two checks whether a failing log-node is replaced. Each check reads the
+/// metadata store, and a log-node may be down for days.
+const RECHECK_MAX: Duration = Duration::from_secs(15);
 /// Timeout for the answer of a log-node.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// A log-node counts as available for this long after its last answer, because a busy machine
@@ -182,6 +185,7 @@ async fn evaluate_reports(
         quorum: 2,
         zones: 1,
     };
+    let mut pause = POLL_EVERY;
     // Waits for the first list of log-nodes.
     if nodes.changed().await.is_err() {
         return;
@@ -208,6 +212,7 @@ async fn evaluate_reports(
             quorum = WriteQuorum::evaluate(&states, rule);
         }
         let mut has_problem = quorum.problem.is_some();
+        let pause_max = if has_problem { POLL_EVERY } else { RECHECK_MAX };
         if !has_problem && !quorum.failing.is_empty() {
             // The other results must not wait for an etcd that is down.
             let replaced = timeout(ANSWER_TIMEOUT, are_replaced(&states, registry)).await;
@@ -226,12 +231,12 @@ async fn evaluate_reports(
             *last = quorum;
             is_news
         });
-        tokio::select! {
-            Ok(()) = nodes.changed() => {}
-            _ = reports.changed() => {}
+        pause = tokio::select! {
+            Ok(()) = nodes.changed() => POLL_EVERY,
+            _ = reports.changed() => POLL_EVERY,
             // The rule or the copies may have changed by then.
-            () = tokio::time::sleep(POLL_EVERY), if has_problem => {}
-        }
+            () = tokio::time::sleep(pause.min(pause_max)), if has_problem => pause_max.min(2 * pause),
+        };
     }
 }
 

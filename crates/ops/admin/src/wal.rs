@@ -19,7 +19,7 @@ use holdfast_quorum_wal::{
 use holdfast_types::{ChannelId, LogSegment, Lsn};
 use holdfast_wal_protocol::{
     CopyHolder, StorageId,
-    meta::{LogView, NodeRegistration, NodeState, SegmentDescriptor},
+    meta::{LogView, NodeRegistration, NodeState, SegmentDescriptor, node_key},
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -85,6 +85,14 @@ pub async fn read_survey(client: &ClusterClient) -> anyhow::Result<Survey> {
         logs,
         damaged,
     })
+}
+
+/// Whether the cluster has a log-node of this name, running or not.
+///
+/// # Errors
+/// etcd does not answer.
+pub async fn is_registered(client: &ClusterClient, name: &str) -> anyhow::Result<bool> {
+    Ok(client.store.get(&node_key(name)).await?.is_some())
 }
 
 impl Survey {

@@ -6,8 +6,10 @@ use anyhow::{Context, bail};
 use holdfast_proto::{
     codec::decode,
     milvus::{common::Status, milvus as api},
+    status::model_cause,
     unary::Outgoing,
 };
+use holdfast_types::ModelCause;
 use prost::Message;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Request, codegen::Bytes, metadata::AsciiMetadataValue};
@@ -21,13 +23,6 @@ const ANSWER_BYTES_MAX: usize = 64 << 20;
 const PATIENCE: Duration = Duration::from_secs(120);
 /// The time between two attempts.
 pub const PAUSE: Duration = Duration::from_millis(250);
-
-/// Whether a refusal says that a model is down or not there yet. The user should learn that at once, because waiting may
-/// take long or never help.
-fn is_model_missing(reason: &str) -> bool {
-    reason.contains("local model ")
-        || (reason.contains("model server ") && reason.contains("can't be reached"))
-}
 
 /// A future that yields the encoded response of a call.
 pub type Answering = Pin<Box<dyn Future<Output = Result<Bytes, tonic::Status>> + Send>>;
@@ -113,6 +108,8 @@ pub struct Refused {
     pub codes: (i32, i32),
     /// The gRPC status.
     pub grpc: Code,
+    /// Set if an embedding model is the reason.
+    pub model_cause: Option<ModelCause>,
     reason: String,
 }
 
@@ -242,13 +239,14 @@ impl Server {
     ) -> Result<Result<C::Answer, Refused>, Unreachable> {
         let deadline = Instant::now() + patience;
         let unreachable = |why: &str| Unreachable(format!("{} does not answer: {why}", self.uri));
-        let refused = |codes, grpc, reason: &str| {
+        let refused = |codes, grpc, model_cause, reason: &str| {
             let name = C::PATH.rsplit('/').next().unwrap_or_default();
             let reason = reason.trim_end_matches(": invalid parameter");
             let reason = format!("{} refuses {name}: {reason}", self.uri);
             Refused {
                 codes,
                 grpc,
+                model_cause,
                 reason,
             }
         };
@@ -258,9 +256,11 @@ impl Server {
             match answer.map_err(|_| unreachable("the call has timed out"))? {
                 Ok(answer) => match C::status(&answer) {
                     Some(status) if status.code != 0 || status.error_code != 0 => {
-                        if is_late || !status.retriable || is_model_missing(&status.reason) {
+                        // Waiting for a model may take long or never help, so the user is told at once.
+                        let cause = model_cause(status);
+                        if is_late || !status.retriable || cause.is_some() {
                             let codes = (status.code, status.error_code);
-                            return Ok(Err(refused(codes, Code::Ok, &status.reason)));
+                            return Ok(Err(refused(codes, Code::Ok, cause, &status.reason)));
                         }
                     }
                     _ => return Ok(Ok(answer)),
@@ -272,7 +272,9 @@ impl Server {
                         return Err(unreachable(lost.message()));
                     }
                 }
-                Err(status) => return Ok(Err(refused((0, 0), status.code(), status.message()))),
+                Err(status) => {
+                    return Ok(Err(refused((0, 0), status.code(), None, status.message())));
+                }
             }
             sleep(PAUSE).await;
         }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use holdfast_client::namespaces;
 use holdfast_proto::{kv, milvus::milvus::DescribeDatabaseRequest};
+use holdfast_types::counted;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -162,7 +163,10 @@ impl<'a> Steps<'a> {
         if is_unfinished {
             definitions::remove_property(target, CHECKPOINT).await?;
         }
-        let found = self.compare(&parts, false).await?;
+        let source_count = count_all(self.source, self.source_has_namespaces()).await?;
+        let mut found = self.compare(&parts, false).await?;
+        found.source_count = source_count;
+        found.target_count = count_all(target, definition.namespaces.is_some()).await?;
         let found = self.report.comparison.insert(found);
         // Among rows that share a key, Milvus does not always return the same one.
         let duplicates = if found.duplicates.rows > 0 && found.changed.rows > 0 {
@@ -195,19 +199,23 @@ impl<'a> Steps<'a> {
         (rows(self.source, from), rows(self.target, to))
     }
 
-    /// Counts all rows of the source.
-    async fn source_count(&self) -> anyhow::Result<u64> {
-        if matches!(self.definition.namespaces, Some(Namespaces::Same)) {
-            count_namespaces(self.source).await
-        } else {
-            count(self.source, Part::Partition("")).await
+    /// Whether the source has namespaces, so that counting its rows takes a query for each.
+    fn source_has_namespaces(&self) -> bool {
+        matches!(self.definition.namespaces, Some(Namespaces::Same))
+    }
+
+    /// The number of rows that progress is measured against, if one query can count them.
+    async fn expected_rows(&self) -> anyhow::Result<Option<u64>> {
+        if self.source_has_namespaces() {
+            return Ok(None);
         }
+        count(self.source, Part::Partition("")).await.map(Some)
     }
 
     /// Inserts the rows after a checkpoint.
     async fn copy_rows(&mut self, parts: &[String], mut reached: Checkpoint) -> anyhow::Result<()> {
         let definition = self.definition;
-        let total = self.source_count().await?;
+        let total = self.expected_rows().await?;
         let mut save_at = Instant::now();
         let hides_keys = self.may_be_encrypted().await;
         for partition in parts {
@@ -225,7 +233,7 @@ impl<'a> Steps<'a> {
             let (source, target) = self.sides(partition);
             let mut pages = Pages::new(source);
             loop {
-                (self.show)(&format!("copying, {} of {total} rows", reached.rows));
+                (self.show)(&progress("copying", reached.rows, total));
                 let (page, hidden) = pages.read_all(reached.after.as_ref()).await?;
                 if page.rows == 0 {
                     break;
@@ -275,11 +283,8 @@ impl<'a> Steps<'a> {
             parts.sort_unstable();
             parts.dedup();
         }
-        let total = self.source_count().await?;
-        let mut found = Comparison {
-            source_count: total,
-            ..Comparison::default()
-        };
+        let total = self.expected_rows().await?;
+        let mut found = Comparison::default();
         let step = if updates { "updating" } else { "verifying" };
         let mut done = 0_u64;
         for (place, partition) in parts.iter().enumerate() {
@@ -293,7 +298,7 @@ impl<'a> Steps<'a> {
             let before = found.differences();
             let show = |rows: u64| {
                 done += rows;
-                (self.show)(&format!("{step}, {done} of {total} rows"));
+                (self.show)(&progress(step, done, total));
             };
             compare::partition(sides, later, updates, &mut found, show).await?;
             if has_namespaces
@@ -303,11 +308,6 @@ impl<'a> Steps<'a> {
                 found.differing_namespaces.push(partition.clone());
             }
         }
-        found.target_count = if has_namespaces {
-            count_namespaces(self.target).await?
-        } else {
-            count(self.target, Part::Partition("")).await?
-        };
         Ok(found)
     }
 }
@@ -321,8 +321,18 @@ async fn count(of: Collection<'_>, part: Part<'_>) -> anyhow::Result<u64> {
     rows.count(String::new()).await
 }
 
-/// Counts the rows of all namespaces that a collection has now.
-async fn count_namespaces(of: Collection<'_>) -> anyhow::Result<u64> {
+fn progress(step: &str, done: u64, total: Option<u64>) -> String {
+    match total {
+        Some(total) => format!("{step}, {done} of {}", counted(total, "row")),
+        None => format!("{step}, {}", counted(done, "row")),
+    }
+}
+
+/// Counts all rows that a collection has now.
+async fn count_all(of: Collection<'_>, has_namespaces: bool) -> anyhow::Result<u64> {
+    if !has_namespaces {
+        return count(of, Part::Partition("")).await;
+    }
     let mut rows = 0;
     for name in namespaces::list(of, "").await? {
         rows += count(of, Part::Namespace(&name)).await?;

@@ -11,6 +11,7 @@ use holdfast_proto::{
         schema::{CollectionSchema, DataType, FieldSchema, FunctionSchema, FunctionType},
     },
 };
+use holdfast_types::namespace::NAMESPACE_SHARDING;
 use prost::Message;
 
 use crate::{
@@ -24,8 +25,6 @@ use crate::{
 /// Collection property that lets inserts supply primary keys despite `auto_id`.
 const GIVEN_KEYS: &str = "allow_insert_auto_id";
 const KEY_ISOLATION: &str = "partitionkey.isolation";
-/// Property that chooses the shard of a row, and so is fixed when a collection is created.
-const NAMESPACE_SHARDING: &str = "namespace.sharding.enabled";
 const TTL: &str = "collection.ttl.seconds";
 /// Property that makes `!=` true for a missing JSON key.
 const MISSING_KEYS_DIFFER: &str = "filter.missing_keys_differ";

@@ -13,7 +13,7 @@ use holdfast_proto::{
         schema::{self as wire, FunctionType},
     },
 };
-use holdfast_types::{CollectionSchema, FieldSchema, VectorType, Zone};
+use holdfast_types::{CollectionSchema, FieldSchema, ModelCause, VectorType, Zone};
 use prost::Message;
 
 use crate::{Options, Stage, infer::UNKNOWN_DIM, namespaces, report::Observer};
@@ -88,11 +88,16 @@ pub(crate) async fn create(
                 .await?
                 .context("the collection was dropped meanwhile");
         };
-        let reason = refused.to_string();
-        if let Some((received, total)) = download_progress(&reason) {
-            observer(Stage::Downloading.at(received, Some(total)))?;
+        if let Some(ModelCause::Downloading {
+            received_mib,
+            total_mib,
+        }) = refused.model_cause
+        {
+            let bytes = |mib: u16| u64::from(mib) << 20;
+            observer(Stage::Downloading.at(bytes(received_mib), Some(bytes(total_mib))))?;
             continue;
         }
+        let reason = refused.to_string();
         let before = schema.clone();
         adapt_to_model(&mut schema, &reason, options);
         if schema == before {
@@ -106,15 +111,6 @@ pub(crate) async fn create(
             return Err(error);
         }
     }
-}
-
-/// The received and the total bytes of a model, if the server refuses because it is still downloading it.
-fn download_progress(reason: &str) -> Option<(u64, u64)> {
-    let (_, progress) = reason.split_once("downloaded bytes: ")?;
-    let mut numbers = progress
-        .split(|c: char| !c.is_ascii_digit())
-        .filter_map(|it| it.parse().ok());
-    numbers.next().zip(numbers.next())
 }
 
 /// The parameters of a function that embeds texts with this provider.
@@ -138,7 +134,8 @@ pub(crate) fn model_params(provider: &str, options: &Options) -> Vec<KeyValuePai
 
 /// Adjusts the schema after the server refused it with `reason`: sets the model's dimension, or
 /// tries the next provider. No call reports either, but the server tries the model before it
-/// creates a collection, and its refusal reveals both.
+/// creates a collection, and its refusal reveals both. The words are read, because a server of
+/// release 0.4.0 sends nothing else.
 fn adapt_to_model(schema: &mut wire::CollectionSchema, reason: &str, options: &Options) {
     let dim = reason.split_once("the model answers with vectors of ");
     let dim = dim.and_then(|(_, rest)| rest.split(' ').next());

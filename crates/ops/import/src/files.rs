@@ -309,7 +309,7 @@ impl Files {
 
 /// Rewrites a reader's error to name command-line flags instead of bulk import options.
 pub(crate) fn with_flags(failure: Failure) -> Failure {
-    let Failure { code, message } = failure;
+    let Failure { code, message, .. } = failure;
     let message = message.replace("the option nullkey", "--null");
     Failure::new(code, message.replace("the option sep", "--separator"))
 }

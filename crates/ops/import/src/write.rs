@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, HashMap};
 use anyhow::{Context, ensure};
 use holdfast_client::{
     described,
-    server::{Collection, request},
+    server::{Collection, Refused, request},
 };
 use holdfast_proto::{
     field_data::restored_rows,
@@ -19,7 +19,7 @@ use holdfast_proto::{
     },
 };
 use holdfast_row_files::Piece;
-use holdfast_types::{FunctionKind, namespace::NAMESPACE_COLUMN};
+use holdfast_types::{FunctionKind, ModelCause, namespace::NAMESPACE_COLUMN};
 use tokio::runtime::Handle;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -43,10 +43,8 @@ const EMBEDDED_ROWS_MAX: u64 = 256;
 
 /// Whether a model server has refused the texts of a call, and not the call itself.
 fn is_refused_by_model(error: &anyhow::Error) -> bool {
-    let reason = error.root_cause().to_string();
-    [" answers 400", " answers 413", " answers 422"]
-        .iter()
-        .any(|it| reason.contains(it))
+    let refused = error.downcast_ref::<Refused>();
+    refused.is_some_and(|it| it.model_cause == Some(ModelCause::TextRefused))
 }
 
 /// Where primary keys come from.

@@ -21,8 +21,7 @@ pub(crate) struct Api {
 
 impl Api {
     pub(crate) fn new(host: &str, port: u16) -> anyhow::Result<Self> {
-        // This fails only if a provider is already installed.
-        drop(rustls::crypto::ring::default_provider().install_default());
+        holdfast_tls::install_provider();
         let client = Client::builder()
             .tls_certs_only(Certificate::from_pem_bundle(read("ca.crt")?.as_bytes())?)
             .redirect(Policy::none())

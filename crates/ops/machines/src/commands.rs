@@ -234,8 +234,9 @@ async fn install_all(folder: &mut Folder, say: Say<'_>) -> anyhow::Result<()> {
     if folder.inventory.ssh_user.is_none() {
         return Ok(());
     }
+    RunningCluster::issue_certificate(folder)?;
     repeat("waiting until all machines are ready", say, || async {
-        let cluster = RunningCluster::connect(folder).await?;
+        let cluster = RunningCluster::connect_as_operator(folder).await?;
         for machine in machines {
             cluster.check_ready(machine).await?;
         }

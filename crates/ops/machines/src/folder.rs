@@ -2,13 +2,13 @@
 
 use std::{
     fs::{self, File},
-    io::Write,
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
 };
 
 use anyhow::{Context, bail, ensure};
-use holdfast_tls::authority::Authority;
+use holdfast_storage_s3::Provider;
+use holdfast_tls::authority::{Authority, replace_file};
 use rand::distr::{Alphanumeric, SampleString};
 use toml::{Table, Value};
 
@@ -178,12 +178,10 @@ fn first_settings(new: &NewCluster) -> anyhow::Result<Table> {
         "encryption.key_file",
         format!("{INSTALLED}/root.key"),
     )?;
-    let (kind, place) = match new.store.split_once("://") {
-        Some(("s3", place)) => ("s3", place),
-        Some(("gs", place)) => ("gcs", place),
-        Some(("az", place)) => ("azure", place),
+    let (kind, place) = match Provider::of_url(&new.store) {
+        Some((provider, place)) => (provider.name(), place),
         None if new.store.starts_with('/') => ("local", &*new.store),
-        _ => bail!(
+        None => bail!(
             "--store takes s3://BUCKET, gs://BUCKET or az://CONTAINER, with an optional prefix, or the absolute path of a shared folder"
         ),
     };
@@ -253,13 +251,6 @@ pub(crate) fn read(file: &Path) -> anyhow::Result<Vec<u8>> {
 
 /// Replaces a file durably and in one step. Only its owner can read it.
 pub(crate) fn write(file: &Path, content: impl AsRef<[u8]>) -> anyhow::Result<()> {
-    let writing = || {
-        let parent = file.parent().unwrap_or(file);
-        let mut draft = tempfile::NamedTempFile::new_in(parent)?;
-        draft.write_all(content.as_ref())?;
-        draft.as_file().sync_all()?;
-        draft.persist(file)?;
-        File::open(parent)?.sync_all()
-    };
-    writing().with_context(|| format!("cannot write {}", file.display()))
+    replace_file(file, content.as_ref(), 0o600)
+        .with_context(|| format!("cannot write {}", file.display()))
 }

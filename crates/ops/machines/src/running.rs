@@ -28,8 +28,20 @@ pub(crate) struct RunningCluster {
 impl RunningCluster {
     /// Connects with a new certificate from the cluster's authority, so that no password is needed.
     pub(crate) async fn connect(folder: &Folder) -> anyhow::Result<Self> {
+        Self::issue_certificate(folder)?;
+        Self::connect_as_operator(folder).await
+    }
+
+    /// Writes the operator's client certificate into the folder.
+    pub(crate) fn issue_certificate(folder: &Folder) -> anyhow::Result<()> {
         let dir = &folder.path;
         Authority::open(dir, "peer-ca")?.issue(dir, "operator", Use::Client, &[])?;
+        Ok(())
+    }
+
+    /// Connects with the certificate that [`Self::issue_certificate`] has written.
+    pub(crate) async fn connect_as_operator(folder: &Folder) -> anyhow::Result<Self> {
+        let dir = &folder.path;
         let mut config = Config::default();
         let common: toml::Table =
             toml::from_slice(&read(&dir.join(SETTINGS))?).context(SETTINGS)?;
@@ -110,18 +122,9 @@ impl RunningCluster {
             .with_context(|| format!("see `journalctl -u holdfast` on {}", machine.host))
     }
 
-    async fn has_log_node(&self, machine: &Machine) -> anyhow::Result<bool> {
-        Ok(wal::read_survey(&self.client)
-            .await?
-            .nodes
-            .nodes
-            .iter()
-            .any(|it| *it.node == machine.name))
-    }
-
     /// Gives a machine's log-node no new segments, and fails while a segment still needs its copy.
     pub(crate) async fn drain_log_node(&self, machine: &Machine) -> anyhow::Result<()> {
-        if self.has_log_node(machine).await? {
+        if wal::is_registered(&self.client, &machine.name).await? {
             let left = wal::drain(&self.client, &drain_of(machine))
                 .await?
                 .segments_left();
@@ -132,7 +135,7 @@ impl RunningCluster {
 
     /// Removes what etcd has about a machine that has stopped.
     pub(crate) async fn forget(&self, machine: &Machine) -> anyhow::Result<()> {
-        if self.has_log_node(machine).await? {
+        if wal::is_registered(&self.client, &machine.name).await? {
             wal::forget(&self.client, &machine.name).await?;
         }
         holdfast_admin::nodes::remove_overrides(&self.client, &machine.name).await

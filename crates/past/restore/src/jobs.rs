@@ -237,7 +237,7 @@ impl Executor for RestoreService {
     }
 }
 
-fn failed(Failure { code, message }: Failure) -> BackupOutcome {
+fn failed(Failure { code, message, .. }: Failure) -> BackupOutcome {
     let code = code.name().to_owned();
     BackupOutcome::Failed { code, message }
 }

@@ -5,6 +5,7 @@
 
 use std::{ops::Range, time::Duration};
 
+pub use holdfast_types::namespace::NAMESPACE_SHARDING;
 use holdfast_types::{
     DataType, FieldSchema, Timestamp, TtlCutoff, Zone,
     limits::{MAX_LARGE_TOP_K, MAX_TOP_K},
@@ -33,8 +34,6 @@ pub const LARGE_TOP_K: &str = "large_topk";
 /// Collection property: in filters, a missing JSON key differs from every value, instead of being
 /// unknown.
 pub const MISSING_KEYS_DIFFER: &str = "filter.missing_keys_differ";
-/// Collection property: with `false`, the rows of a namespace are spread over all shards by key.
-pub const NAMESPACE_SHARDING: &str = "namespace.sharding.enabled";
 /// Collection property: the default recall target of searches.
 pub const RECALL: &str = "search.recall";
 /// Collection property: the time to live of all rows, in seconds.

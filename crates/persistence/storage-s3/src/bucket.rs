@@ -105,8 +105,7 @@ impl OpenError {
 
 /// The settings of connections to the bucket.
 pub(crate) fn client_options(options: &Options) -> ClientOptions {
-    // Fails if a provider is installed already, which then stays: this is only the default.
-    drop(rustls::crypto::ring::default_provider().install_default());
+    holdfast_tls::install_provider();
     // There is only an idle timeout. How long a large object takes depends on the link.
     ClientOptions::new()
         .with_connect_timeout(options.connect_timeout)

@@ -44,7 +44,8 @@ macro_rules! service {
                             Ok(reply.erase())
                         })
                     };
-                    let (decode, failed) = (route::decode::<$request>, route::failed::<$answer>);
+                    let decode = route::decode::<$request>;
+                    let failed = route::failed::<$answer>;
                     (stringify!($call), Route::Built { decode, handler, failed })
                 })*
                 $(stringify!($not) => {

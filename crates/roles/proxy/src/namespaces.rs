@@ -80,7 +80,7 @@ impl<'p> Namespaces<'p> {
 
     /// Whether a namespace has a row.
     pub(crate) async fn has(&self, name: &str) -> Result<bool, Failure> {
-        let scope = Scope::Namespace(resolve::parse_namespace(name)?);
+        let scope = Scope::Namespace(Namespace::new(name)?);
         let first = with_view!(self.proxy, &self.meta, scope, self.guarantee, |view| {
             view.query(self.proxy, self.spec(view, Some(1)), false)
         })?;
@@ -89,7 +89,7 @@ impl<'p> Namespaces<'p> {
 
     /// The number of rows of a namespace.
     pub(crate) async fn rows(&self, name: &str) -> Result<u64, Failure> {
-        let scope = Scope::Namespace(resolve::parse_namespace(name)?);
+        let scope = Scope::Namespace(Namespace::new(name)?);
         with_view!(self.proxy, &self.meta, scope, self.guarantee, |view| {
             view.count(self.proxy, self.spec(view, None), false)
         })

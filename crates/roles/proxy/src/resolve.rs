@@ -134,23 +134,13 @@ pub(crate) fn named_namespace<'n>(
         return Ok(None);
     };
     check_has_namespaces(meta)?;
-    let namespace = parse_namespace(first)?;
+    let namespace = Namespace::new(first)?;
     match names.find(|name| *name != first) {
         None => Ok(Some(namespace)),
         Some(other) => Err(Failure::invalid(format!(
             "the request names two namespaces, {namespace} and {other:.255}: send one request for each"
         ))),
     }
-}
-
-/// The namespace of a name that a client has sent.
-pub(crate) fn parse_namespace(name: &str) -> Result<Namespace, Failure> {
-    if name == DEFAULT_PARTITION {
-        return Err(Failure::invalid(format!(
-            "a namespace can't be called {name}, because clients send that name when they mean none: choose another"
-        )));
-    }
-    Namespace::new(name)
 }
 
 /// Refuses a collection without namespaces.

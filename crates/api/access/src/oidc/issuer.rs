@@ -65,8 +65,7 @@ pub(super) struct Issuer {
 
 impl Issuer {
     pub(super) fn new(options: &OidcOptions) -> Result<Self, String> {
-        // This fails only if a crypto provider is already installed.
-        drop(rustls::crypto::ring::default_provider().install_default());
+        holdfast_tls::install_provider();
         let url = secure_url(&options.issuer)?;
         let mut client = Client::builder()
             .user_agent("holdfast")

@@ -24,6 +24,10 @@ const FILES: [(&str, bool); 5] = [
 ];
 /// The maximum size of an ONNX file.
 const FILE_BYTES_MAX: u64 = 2 << 30;
+/// How the name of an unfinished download's folder begins.
+const PARTIAL_PREFIX: &str = ".download-";
+/// The file beside those folders on which every running download holds a shared lock.
+const LOCK: &str = ".lock";
 
 /// How far the download of the graph is, in bytes. The other files are small.
 #[derive(Debug, Default)]
@@ -56,8 +60,7 @@ pub(super) async fn download(
     timeout: Duration,
     progress: &Progress,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
-    // Fails if a provider is installed already, which then stays.
-    drop(rustls::crypto::ring::default_provider().install_default());
+    holdfast_tls::install_provider();
     // Hubs redirect to the hosts of large files. No key and no user's text is sent, so redirects and proxies are safe.
     let client = Client::builder()
         .connect_timeout(timeout)
@@ -65,8 +68,10 @@ pub(super) async fn download(
         .build()?;
     let parent = folder.parent().unwrap_or(folder);
     fs::create_dir_all(parent).await?;
+    let locked = parent.to_owned();
+    let _lock = tokio::task::spawn_blocking(move || clean_and_lock(&locked)).await??;
     let partial = tempfile::Builder::new()
-        .prefix(".download-")
+        .prefix(PARTIAL_PREFIX)
         .tempdir_in(parent)?;
     for (name, is_required) in FILES {
         let answer = client
@@ -101,4 +106,29 @@ pub(super) async fn download(
         Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => Ok(()),
         renamed => Ok(renamed?),
     }
+}
+
+/// Removes what killed downloads have left in `parent`, unless a download of any process is running
+/// there. The returned lock protects the caller's download in the same way.
+fn clean_and_lock(parent: &Path) -> io::Result<std::fs::File> {
+    let lock = std::fs::File::options()
+        .read(true)
+        .append(true)
+        .create(true)
+        .open(parent.join(LOCK))?;
+    if lock.try_lock().is_ok() {
+        for entry in std::fs::read_dir(parent)? {
+            let entry = entry?;
+            if entry
+                .file_name()
+                .to_string_lossy()
+                .starts_with(PARTIAL_PREFIX)
+            {
+                std::fs::remove_dir_all(entry.path())?;
+            }
+        }
+        lock.unlock()?;
+    }
+    lock.lock_shared()?;
+    Ok(lock)
 }

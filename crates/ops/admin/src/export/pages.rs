@@ -112,8 +112,6 @@ where
             Some(at) => format!("{}@{}", export.collection, at.to_utc()),
             None => export.collection.clone(),
         };
-        // A moment describes no indexes, so they are looked up under the name that was asked for.
-        let asked_name = name.clone();
         let describe = |name: &str| DescribeCollectionRequest {
             db_name: export.database.clone(),
             collection_name: name.to_owned(),
@@ -186,7 +184,7 @@ where
         // A user may read rows without the right to see indexes. The import of such a file says that it has none.
         let indexes = answer(client.describe_index(DescribeIndexRequest {
             db_name: export.database.clone(),
-            collection_name: asked_name,
+            collection_name: name,
             ..DescribeIndexRequest::default()
         }));
         if let Ok(indexes) = indexes.await

@@ -23,8 +23,7 @@ pub(super) struct JsonClient {
 
 impl JsonClient {
     pub(super) fn new(ca_file: Option<&Path>, proxy: Option<&str>) -> Result<Self, String> {
-        // Fails if a provider is installed already, which then stays.
-        drop(rustls::crypto::ring::default_provider().install_default());
+        holdfast_tls::install_provider();
         // A redirect or the environment's proxy would get keys at an address that the settings do not name.
         let mut builder = Client::builder().redirect(Policy::none()).no_proxy();
         if let Some(url) = proxy {

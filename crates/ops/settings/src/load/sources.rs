@@ -57,13 +57,9 @@ impl<P: Provider> Provider for Coerced<'_, P> {
 fn coerce(given: &mut Dict, defaults: &Dict) {
     for (key, value) in given {
         let coerced = match (defaults.get(key), &mut *value) {
-            (Some(Value::Dict(_, defaults)), Value::Dict(_, given)) => {
-                coerce(given, defaults);
-                None
-            }
-            (None, Value::Dict(_, issuers)) if key == "issuers" => {
-                let defaults = issuer_defaults(defaults, issuers.keys().map(String::as_str));
-                coerce(issuers, &defaults);
+            (_, Value::Dict(_, given)) => {
+                let defaults = table_defaults(defaults, key, given.keys().map(String::as_str));
+                coerce(given, &defaults);
                 None
             }
             (Some(Value::Num(..)), Value::String(_, text)) if is_size(key) => bytes(text),
@@ -76,11 +72,19 @@ fn coerce(given: &mut Dict, defaults: &Dict) {
     }
 }
 
-/// The defaults of the tables with these names in `auth.issuers`, which are those of `auth.oidc`.
-fn issuer_defaults<'n>(auth: &Dict, names: impl Iterator<Item = &'n str>) -> Dict {
-    names
-        .filter_map(|name| Some((name.to_owned(), auth.get("oidc")?.clone())))
-        .collect()
+/// The defaults of a table within `parent`, in which the keys `given` are set.
+fn table_defaults<'k>(parent: &Dict, table: &str, given: impl Iterator<Item = &'k str>) -> Dict {
+    // The operator names the tables in `auth.issuers`, and each has the defaults of `auth.oidc`.
+    if table == "issuers"
+        && let Some(oidc) = parent.get("oidc")
+    {
+        return given.map(|name| (name.to_owned(), oidc.clone())).collect();
+    }
+    parent
+        .get(table)
+        .and_then(Value::as_dict)
+        .cloned()
+        .unwrap_or_default()
 }
 
 /// Whether a key is a size in bytes, such as `segment_bytes` or `scrub_bytes_per_second`.
@@ -149,19 +153,14 @@ fn insert_variable(given: &mut Dict, defaults: &Dict, key: &str, text: &str) {
         given.insert(key.to_owned(), value);
         return;
     };
-    let fallback = if table == "issuers" {
-        issuer_defaults(defaults, rest.split('.').take(1))
-    } else {
-        Dict::new()
-    };
-    let defaults = defaults.get(table).and_then(Value::as_dict);
+    let defaults = table_defaults(defaults, table, rest.split('.').take(1));
     let inner = given
         .entry(table.to_owned())
         .or_insert_with(|| Dict::new().into());
     // If the variable of the table itself was set to something that is not a table, that value
     // stays and is refused.
     if let Value::Dict(_, inner) = inner {
-        insert_variable(inner, defaults.unwrap_or(&fallback), rest, text);
+        insert_variable(inner, &defaults, rest, text);
     }
 }
 

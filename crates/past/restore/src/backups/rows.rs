@@ -31,7 +31,7 @@ use holdfast_node_api::{
     write::{EncodedRows, WritePart, WriteRequest},
 };
 use holdfast_runtime::CpuPool;
-use holdfast_scan::{Query, open_any_size};
+use holdfast_scan::{Query, in_namespace, open_any_size};
 use holdfast_segment::{QuerySpec, Rows, SealedSegment};
 use holdfast_types::{
     Code, Coded, CollectionId, CollectionSchema, Failure, Namespace, PartitionId, Pk, PkList,
@@ -40,7 +40,7 @@ use holdfast_types::{
     columns,
 };
 
-use self::{fields::FieldMap, namespace::rows_within};
+use self::fields::FieldMap;
 use crate::{RestoreService, window::are_related};
 
 /// Rows compared and written per batch, unless they are large.
@@ -209,7 +209,6 @@ impl RestoreService {
                 filter,
                 // The backup of another server may be ahead of the clock here.
                 at: at.max(new_spec.at),
-                after: namespace.as_ref().map(namespace::before),
                 fields: fields.read_then(),
                 ttl_before: new_spec.ttl_before.filter(|_| had_expiry),
                 ..new_spec.clone()
@@ -303,7 +302,7 @@ impl RestoreService {
         let new_segments = self
             .open_rows(work.now, shard, is, namespace, &pool)
             .await?;
-        let mut after = work.old_spec.after.clone();
+        let mut after = None;
         loop {
             let page = QuerySpec {
                 after,
@@ -312,7 +311,6 @@ impl RestoreService {
             let old = self
                 .read_page(page, &work.then.meta, &old_segments, &pool)
                 .await?;
-            let old = rows_within(namespace, old)?;
             if old.is_empty() {
                 return Ok(());
             }
@@ -339,7 +337,7 @@ impl RestoreService {
         }
     }
 
-    /// Opens the segments of a shard that may have rows of the partition and the namespace.
+    /// Opens the segments of a shard that belong to the partition, narrowed to the namespace's rows.
     async fn open_rows(
         &self,
         collection: &ExportedCollection,
@@ -364,7 +362,10 @@ impl RestoreService {
                 segments.push(opened.await?);
             }
         }
-        Ok(segments)
+        match namespace {
+            Some(namespace) => in_namespace(pool, segments, namespace, None).await,
+            None => Ok(segments),
+        }
     }
 
     async fn read_page(

@@ -168,6 +168,13 @@ pub(crate) fn check_database(key: &str, value: &str) -> Result<(), Failure> {
 
 fn check(known: &[(&str, Support)], key: &str, value: &str) -> Result<(), Failure> {
     let Some((known, meaning)) = known.iter().find(|(k, _)| k.eq_ignore_ascii_case(key)) else {
+        // Clients may store any key, and earlier releases accepted this one, so it is not refused.
+        if resembles_limit(known, key) {
+            tracing::warn!(
+                property = key,
+                "an unknown property has no effect; check its spelling"
+            );
+        }
         return Ok(());
     };
     // This spelling would be stored without any effect.
@@ -184,6 +191,15 @@ fn check(known: &[(&str, Support)], key: &str, value: &str) -> Result<(), Failur
             format!("property {key}: {what}: not built in this version of Holdfast"),
         )),
     }
+}
+
+/// Whether a key has the first or the last word of a limit, as one with a single typo has.
+fn resembles_limit(known: &[(&str, Support)], key: &str) -> bool {
+    let mut limits = known.iter().filter(|(_, support)| *support == LIMIT);
+    limits.any(|(limit, _)| {
+        limit.split('.').next() == key.split('.').next()
+            || limit.rsplit('.').next() == key.rsplit('.').next()
+    })
 }
 
 impl ValueKind {

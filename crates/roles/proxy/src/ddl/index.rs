@@ -14,7 +14,7 @@ use holdfast_proto::{
 use holdfast_types::{Code, Failure, limits::MAX_NAME_LENGTH, schema::DYNAMIC_FIELD};
 
 use super::change::change;
-use crate::{Proxy, resolve, session::Caller};
+use crate::{Proxy, past, resolve, session::Caller};
 
 const INDEX_TYPE: &str = "index_type";
 const METRIC_TYPE: &str = "metric_type";
@@ -117,6 +117,29 @@ impl Selection<'_> {
         // between.
         let meta = resolve::collection(proxy, caller, self.database, self.collection)?;
         self.select(&meta, &progress)
+    }
+
+    /// The selected indexes of `collection@time`. A moment builds nothing, so they have neither a
+    /// state nor counts of rows.
+    async fn find_past(
+        &self,
+        proxy: &Proxy,
+        caller: &Caller,
+    ) -> Result<Vec<IndexDescription>, Failure> {
+        if !self.field.is_empty() {
+            check_field(self.field)?;
+        }
+        let (meta, _) = past::collection(proxy, caller, self.database, self.collection, 0).await?;
+        let no_progress = |index: &IndexMeta| IndexProgress {
+            index: index.id.0,
+            ..IndexProgress::default()
+        };
+        let progress: Vec<_> = meta.indexes.iter().map(no_progress).collect();
+        let mut found = self.select(&meta, &progress)?;
+        for index in &mut found {
+            index.set_state(IndexState::None);
+        }
+        Ok(found)
     }
 
     fn select(
@@ -256,7 +279,10 @@ pub(crate) async fn describe(
         index: &request.index_name,
         until: request.timestamp,
     };
-    let index_descriptions = selection.find(proxy, caller).await?;
+    let index_descriptions = match past::split(&request.collection_name) {
+        (_, None) => selection.find(proxy, caller).await?,
+        (_, Some(_)) => selection.find_past(proxy, caller).await?,
+    };
     Ok(milvus::DescribeIndexResponse {
         status: Some(status::ok()),
         index_descriptions,

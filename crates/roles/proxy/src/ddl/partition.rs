@@ -6,7 +6,7 @@ use holdfast_proto::{
     milvus::{common::Status, milvus},
     status,
 };
-use holdfast_types::Failure;
+use holdfast_types::{Failure, Namespace};
 
 use super::collection::only_loaded;
 use crate::{
@@ -32,7 +32,7 @@ pub(crate) async fn create(
 ) -> Result<Status, Failure> {
     let name = resolve::target(caller, &request.db_name, &request.collection_name)?;
     if as_partitions::collection(proxy, &name, &request.partition_name).is_some() {
-        resolve::parse_namespace(&request.partition_name)?;
+        Namespace::new(&request.partition_name)?;
         return Ok(status::ok());
     }
     check_name(NameOf::Partition, &request.partition_name)?;
@@ -50,7 +50,7 @@ pub(crate) async fn drop(
 ) -> Result<Status, Failure> {
     let name = resolve::target(caller, &request.db_name, &request.collection_name)?;
     if let Some(meta) = as_partitions::collection(proxy, &name, &request.partition_name) {
-        let namespace = resolve::parse_namespace(&request.partition_name)?;
+        let namespace = Namespace::new(&request.partition_name)?;
         delete_namespace(proxy, &meta, &name.collection, namespace).await?;
         return Ok(status::ok());
     }

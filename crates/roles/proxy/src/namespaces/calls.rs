@@ -17,7 +17,7 @@ pub(crate) async fn create(
 ) -> Result<milvus::CreateNamespaceResponse, Failure> {
     let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
     resolve::check_has_namespaces(&meta)?;
-    resolve::parse_namespace(&request.namespace_name)?;
+    Namespace::new(&request.namespace_name)?;
     Ok(milvus::CreateNamespaceResponse {
         status: Some(status::ok()),
         namespace: Some(info(&request.collection_name, &request.namespace_name)),
@@ -32,7 +32,7 @@ pub(crate) async fn drop(
 ) -> Result<milvus::DropNamespaceResponse, Failure> {
     let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
     resolve::check_has_namespaces(&meta)?;
-    let namespace = resolve::parse_namespace(&request.namespace_name)?;
+    let namespace = Namespace::new(&request.namespace_name)?;
     delete_namespace(proxy, &meta, &request.collection_name, namespace).await?;
     Ok(milvus::DropNamespaceResponse {
         status: Some(status::ok()),

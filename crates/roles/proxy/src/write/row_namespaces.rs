@@ -6,8 +6,6 @@ use holdfast_types::{
     CollectionSchema, Failure, FieldSchema, Namespace, PkList, namespace::NAMESPACE_COLUMN,
 };
 
-use crate::resolve::parse_namespace;
-
 /// The namespaces that the rows of a write go to.
 #[derive(Clone, Debug)]
 pub(super) enum RowNamespaces {
@@ -92,7 +90,7 @@ fn of_row(name: Option<&str>, named: Option<&Namespace>) -> Result<Namespace, Fa
             "the import is into namespace {named}, but {NAMESPACE_COLUMN} is {name:?}: name no namespace, or leave out the column"
         ))),
         (_, Some(named)) => Ok(named.clone()),
-        (Some(name), None) => parse_namespace(name),
+        (Some(name), None) => Namespace::new(name),
         (None, None) => Err(missing()),
     }
 }

@@ -31,7 +31,8 @@ impl<'a> Parser<'a> {
     ) -> Result<Expr<'a>, ExprError> {
         self.advance()?;
         self.nested(at, |parser| {
-            let (name_at, Token::Word(name)) = (parser.at, &parser.token) else {
+            let name_at = parser.at;
+            let Token::Word(name) = &parser.token else {
                 return Err(parser.expected("the name of an array of structs"));
             };
             let name = *name;

@@ -10,7 +10,7 @@ use holdfast_backup::{BackedUpCollection, Backup, ExportedCollection, Location, 
 use holdfast_jobs::Claim;
 use holdfast_meta::CollectionMeta;
 use holdfast_node_api::{coordinator::CollectionName, write::WritePart};
-use holdfast_segment::{QuerySpec, Rows};
+use holdfast_segment::QuerySpec;
 use holdfast_storage::Manifest;
 use holdfast_types::{
     Failure, Namespace, Pk, PkList, Timestamp,
@@ -194,7 +194,7 @@ impl RestoreService {
             let new_segments = self
                 .open_rows(work.now, shard.index, None, namespace, pool)
                 .await?;
-            let mut after = namespace.map(before);
+            let mut after = None;
             loop {
                 let page = QuerySpec {
                     after,
@@ -202,7 +202,6 @@ impl RestoreService {
                     ..work.new_spec.clone()
                 };
                 let new = self.read_page(page, meta, &new_segments, pool).await?;
-                let new = rows_within(namespace, new)?;
                 if new.is_empty() {
                     break;
                 }
@@ -284,22 +283,4 @@ fn backed_up<'b>(
         )));
     }
     Ok(found)
-}
-
-/// A key below all stored keys of a namespace, and above those of the one before it.
-pub(super) fn before(namespace: &Namespace) -> Pk {
-    let prefix = namespace.prefix();
-    Pk::Str(prefix[..prefix.len() - 1].into())
-}
-
-/// Cuts a page that was read from [`before`] on where the namespace ends.
-pub(super) fn rows_within(namespace: Option<&Namespace>, mut rows: Rows) -> Result<Rows, Failure> {
-    if let Some(namespace) = namespace {
-        let count = keys_of(&rows)?
-            .iter()
-            .take_while(|key| namespace.contains(key))
-            .count();
-        rows.batch = rows.batch.slice(0, count);
-    }
-    Ok(rows)
 }
