@@ -23,6 +23,7 @@ use futures::StreamExt;
 use holdfast_meta::{
     Changes, Expect, MetaError, MetaStore, Txn as Change, TxnOutcome,
     keys::{FORMAT_LEVEL, OUTDATED, TIMELINE},
+    origin::bootstrap_timeline,
 };
 use tokio::{sync::watch, time::sleep};
 
@@ -185,7 +186,7 @@ impl History {
         let found = client.kv_client().get(self.keys.full(TIMELINE), None).await;
         let found = found.map_err(|e| Fault::from(&e))?;
         let text = found.kvs().first().map(|kv| kv.value());
-        let timeline = timeline_of(text).map_err(Fault::NotApplied)?;
+        let timeline = bootstrap_timeline(text).map_err(|e| Fault::NotApplied(e.to_string()))?;
         let known = {
             let mut known = self.timeline.lock().unwrap_or_else(PoisonError::into_inner);
             *known.get_or_insert(timeline)
@@ -322,14 +323,6 @@ async fn find_change(
     }
 }
 
-/// The number of the timeline, from the value of its key.
-fn timeline_of(value: Option<&[u8]>) -> Result<u64, String> {
-    let Some(value) = value else { return Ok(0) };
-    let text = std::str::from_utf8(value).ok();
-    let timeline = text.and_then(|text| text.parse().ok());
-    timeline.ok_or_else(|| format!("{TIMELINE} is not a number"))
-}
-
 /// Marks this etcd as outdated, for every process that connects to it. An existing message stays,
 /// and metadata that were bootstrapped in the meantime are not marked.
 async fn write_outdated_key(client: &Client, keys: &Keyspace, timeline: u64, text: &str) {
@@ -461,7 +454,7 @@ impl EtcdStore {
         }
         // The watch does not show a timeline that has begun since this process connected.
         let stored = self.get(TIMELINE).await?;
-        let timeline = timeline_of(stored.as_ref().map(|it| &*it.value));
+        let timeline = bootstrap_timeline(stored.as_ref().map(|it| &*it.value));
         if timeline.is_ok_and(|timeline| timeline > self.timeline()) {
             return Ok(BOOTSTRAPPED.to_owned());
         }

@@ -13,6 +13,15 @@ use crate::{
     topology::{Failover, Fork, Freshness, Group, Phase, Topology, UNKNOWN_REVISION},
 };
 
+/// Decodes the value of [`keys::TIMELINE`]: the timeline that the last bootstrap began.
+///
+/// # Errors
+/// [`MetaError::Damaged`].
+pub fn bootstrap_timeline(value: Option<&[u8]>) -> Result<u64, MetaError> {
+    let number = value.map_or(Some(0), |it| std::str::from_utf8(it).ok()?.parse().ok());
+    number.ok_or_else(|| MetaError::damaged(keys::TIMELINE, "it is not a number"))
+}
+
 /// The value of [`keys::ORIGIN`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Origin {

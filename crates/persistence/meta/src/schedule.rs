@@ -97,6 +97,9 @@ pub struct ScheduleStatus {
     /// When the first backup with less than half of [`Self::rows`] began. Such backups do not cause
     /// earlier ones to expire.
     pub shrunk_ms: Option<u64>,
+    /// The times of the backups that the server made and forgot, because it went back to an older
+    /// state. They may have the only copy of the lost writes, so they do not expire.
+    pub forgotten_ms: Vec<u64>,
 }
 
 impl ScheduleStatus {

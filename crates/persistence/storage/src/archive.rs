@@ -17,6 +17,7 @@
 //! | `repair`  | verifies single files, and writes them again               |
 //! | `read`    | records from a position on                                 |
 //! | `backfill` | older records at a site that was seeded                   |
+//! | `level_3` | deletes lost records in place, at format level 3           |
 //! | `filter`  | removes records that only some collections would need      |
 //! | `sizes`   | how many bytes it has                                      |
 //! | `cleanup` | combines small files, and deletes what is no longer needed |
@@ -26,6 +27,7 @@ mod cleanup;
 pub mod codec;
 mod filter;
 mod folders;
+mod level_3;
 mod listing;
 mod names;
 mod read;

@@ -420,5 +420,8 @@ fn decode(timeline: Timeline, bytes: &Bytes) -> Result<Vec<StoredKey>, String> {
     let payload = envelope::open(MAGIC, FORMAT_VERSION, bytes)?;
     let message = wire::Keys::decode(payload).map_err(|e| e.to_string())?;
     check_server(timeline.server, message.server[..].try_into().ok())?;
+    if message.timeline != timeline.number {
+        return Err(format!("it belongs to timeline {}", message.timeline));
+    }
     Ok(message.keys.into_iter().map(|k| (k.key, k.value)).collect())
 }

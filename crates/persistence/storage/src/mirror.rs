@@ -36,9 +36,10 @@ use bytes::Bytes;
 use holdfast_meta::{
     MetaError, MetaStore,
     keys::{self, TIMELINE},
+    origin::bootstrap_timeline,
 };
 
-use crate::{StorageError, Store};
+use crate::{StorageError, Store, timeline::ServerId};
 use codec::Keys;
 use names::{Kind, Name};
 
@@ -89,7 +90,7 @@ impl Position {
     pub async fn of(meta: &dyn MetaStore) -> Result<Self, MetaError> {
         let found = meta.range(TIMELINE).await?;
         let stored = found.items.iter().find(|item| item.key == TIMELINE);
-        let timeline = crate::timeline::of_last_bootstrap(stored.map(|item| &item.value))?;
+        let timeline = bootstrap_timeline(stored.map(|item| &*item.value))?;
         Ok(Self {
             timeline,
             revision: found.revision,
@@ -212,12 +213,13 @@ impl Mirror {
             revision: at.revision,
             kind: Kind::Complete,
         };
-        self.write(name, keys).await
+        self.write(name, None, keys).await
     }
 
     pub(crate) async fn write_changes(
         &self,
         timeline: u64,
+        server: Option<ServerId>,
         changes: Vec<KeyChange>,
     ) -> Result<(), StorageError> {
         let revision = changes.iter().map(|change| change.revision).max();
@@ -226,16 +228,22 @@ impl Mirror {
             revision: revision.unwrap_or(0),
             kind: Kind::Changes(uuid::Uuid::new_v4().as_u64_pair().0),
         };
-        self.write(name, changes).await
+        self.write(name, server, changes).await
     }
 
-    async fn write(&self, name: Name, keys: Vec<KeyChange>) -> Result<(), StorageError> {
+    async fn write(
+        &self,
+        name: Name,
+        server: Option<ServerId>,
+        keys: Vec<KeyChange>,
+    ) -> Result<(), StorageError> {
         let object = Keys {
             position: Position {
                 timeline: name.timeline,
                 revision: name.revision,
             },
             is_complete: name.kind == Kind::Complete,
+            server,
             keys,
         };
         let bytes = codec::encode(&object);

@@ -15,6 +15,7 @@ use holdfast_meta::{
     FormatLevel, MetaError, MetaStore, Txn, envelope,
     format_level::{CLUSTER_ID_BYTES, cluster_id_in},
     keys,
+    origin::bootstrap_timeline,
     topology::Topology,
 };
 use holdfast_proto::persisted::mirror::SeededTimeline;
@@ -27,6 +28,9 @@ use crate::{
     archive::{self, Archive},
     history,
 };
+
+/// The common prefix of [`keys::TIMELINE`] and [`keys::SEEDED_TIMELINE`].
+const TIMELINE_KEYS: &str = "cluster/";
 
 /// The id of a standalone server or a cluster. A bootstrap keeps it.
 pub type ServerId = [u8; CLUSTER_ID_BYTES];
@@ -68,20 +72,16 @@ impl Timeline {
     /// # Errors
     /// The store is unreachable, or a value is damaged.
     pub async fn of(meta: &dyn MetaStore) -> Result<Self, MetaError> {
-        let wanted = [
-            keys::TIMELINE,
-            keys::SEEDED_TIMELINE,
-            keys::CLUSTER_ID,
-            keys::FORMAT_LEVEL,
-        ];
+        let wanted = [TIMELINE_KEYS, keys::CLUSTER_ID, keys::FORMAT_LEVEL];
         Self::from_keys(&list(meta, &wanted).await?)
     }
 
     pub(crate) fn from_keys(all: &BTreeMap<String, Bytes>) -> Result<Self, MetaError> {
         let names_server = FormatLevel::decode(all.get(keys::FORMAT_LEVEL))? >= FormatLevel::V4;
         let server = all.get(keys::CLUSTER_ID).and_then(|it| cluster_id_in(it));
+        let bootstrapped = bootstrap_timeline(all.get(keys::TIMELINE).map(|it| &**it))?;
         Ok(Self {
-            number: of_last_bootstrap(all.get(keys::TIMELINE))?.max(of_last_seeding(all)?.number),
+            number: bootstrapped.max(of_last_seeding(all)?.number),
             server: server.filter(|_| names_server),
         })
     }
@@ -164,15 +164,6 @@ pub(crate) async fn highest_used(store: &Store) -> Result<u64, StorageError> {
     Ok(highest.into())
 }
 
-/// Decodes the value of [`keys::TIMELINE`].
-pub(crate) fn of_last_bootstrap(value: Option<&Bytes>) -> Result<u64, MetaError> {
-    let number = value.map_or(Some(0), |it| std::str::from_utf8(it).ok()?.parse().ok());
-    number.ok_or_else(|| MetaError::Damaged {
-        what: keys::TIMELINE.to_owned(),
-        problem: "it is not a number".to_owned(),
-    })
-}
-
 fn of_last_seeding(all: &BTreeMap<String, Bytes>) -> Result<SeededTimeline, MetaError> {
     let Some(value) = all.get(keys::SEEDED_TIMELINE) else {
         return Ok(SeededTimeline::default());
@@ -184,7 +175,8 @@ fn of_last_seeding(all: &BTreeMap<String, Bytes>) -> Result<SeededTimeline, Meta
     })
 }
 
-/// The keys with these prefixes. Unlike `get`, a listing does not wait until changes are mirrored.
+/// Lists the keys with these prefixes concurrently. In a cluster, a listing does not wait until changes
+/// are mirrored, as `get` does.
 async fn list(
     meta: &dyn MetaStore,
     prefixes: &[&str],

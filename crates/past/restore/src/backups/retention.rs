@@ -91,9 +91,10 @@ impl RestoreService {
         // Without retention rules nothing expires, so avoid reading what may be thousands of
         // backups.
         complete.retain(|_| schedule.retention != Retention::default());
-        let backups = self
+        let mut backups = self
             .candidates(&location, complete, schedule, status)
             .await?;
+        backups.retain(|ms, it| *ms <= status.backup.good_ms || !it.lacks.is_empty());
         // Unfinished ones first: while there is any, a deletion removes no objects.
         let mut expired: Vec<BackupName> = times(unfinished)
             .into_iter()
@@ -125,6 +126,48 @@ impl RestoreService {
         Ok(None)
     }
 
+    /// Returns the new value of [`ScheduleStatus::forgotten_ms`], after the backup that began at
+    /// `newest_ms` has followed the last good one of `before`. If this server has made a good backup
+    /// between the two, it has since started from an older snapshot of its disk.
+    pub(super) async fn forgotten_backups(
+        &self,
+        schedule: &Schedule,
+        before: &ScheduleStatus,
+        newest_ms: u64,
+    ) -> Result<Vec<u64>, Failure> {
+        if schedule.retention == Retention::default() {
+            return Ok(Vec::new());
+        }
+        let location = match self.open_location(&schedule.template.backup.location).await {
+            // The location was emptied, and the next backup creates it again.
+            Err(gone) if gone.code == Code::InvalidArgument => {
+                return Ok(before.forgotten_ms.clone());
+            }
+            opened => opened?,
+        };
+        let (mut names, _) = location.names().await?;
+        let mut forgotten = before.forgotten_ms.clone();
+        forgotten.retain(|ms| names.contains(&schedule.backup_at(*ms).name));
+        // Backup names have a resolution of one second.
+        let between = before.backup.good_ms.max(schedule.created_ms) / 1_000 + 1..newest_ms / 1_000;
+        names.retain(|name| {
+            schedule
+                .time_of(name)
+                .is_some_and(|ms| between.contains(&(ms / 1_000)))
+        });
+        for (ms, backup) in self.candidates(&location, names, schedule, before).await? {
+            if backup.lacks.is_empty() {
+                tracing::warn!(
+                    backup = schedule.backup_at(ms).name,
+                    "this server has no record of one of its backups, as after the restore of a volume snapshot: the backup \
+                     may have writes that the server lacks, so it stays until `holdfast backup delete` removes it"
+                );
+                forgotten.push(ms);
+            }
+        }
+        Ok(forgotten)
+    }
+
     /// The backups with these names that this server has made for a schedule, by their times.
     async fn candidates(
         &self,
@@ -148,6 +191,7 @@ impl RestoreService {
                 backup => (Some(backup?), false),
             };
             let is_own = match backup.as_ref().and_then(|it| it.server.as_ref()) {
+                _ if status.forgotten_ms.contains(&ms) => false,
                 Some(server) => *server == this_server,
                 None => is_since(schedule.created_ms),
             };
@@ -161,7 +205,7 @@ impl RestoreService {
                 has_passed_test: record.is_some_and(|it| it.passed_ms.is_some()),
                 ..backup.as_ref().map(Candidate::of).unwrap_or_default()
             };
-            if is_own && (ms <= status.backup.good_ms || !candidate.lacks.is_empty()) {
+            if is_own {
                 candidates.insert(ms, candidate);
             }
         }

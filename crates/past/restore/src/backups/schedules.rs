@@ -83,6 +83,10 @@ impl RestoreService {
         {
             status.note_rows(rows);
         }
+        if newest_ms != read.status.backup.good_ms {
+            let finding = Box::pin(self.forgotten_backups(schedule, &read.status, newest_ms));
+            status.forgotten_ms = in_time(finding).await?;
+        }
         // A deletion that has failed is tried again after the next backup.
         if self.note_outcome(schedule, &mut status.deletion).await? == Some(false) {
             status.deletion.good_ms = newest_ms;
@@ -104,9 +108,7 @@ impl RestoreService {
         // A transition reads all backups, so it takes turns with deletions.
         let is_reading = status.transition.job.is_some();
         if !is_reading && status.deletion.job.is_none() && status.deletion.good_ms != newest_ms {
-            let silent = |_| Err(Failure::new(Code::Unavailable, "its place does not answer"));
-            let expired = timeout(LIST_MAX, self.next_expired(schedule, &status)).await;
-            match expired.unwrap_or_else(silent) {
+            match in_time(Box::pin(self.next_expired(schedule, &status))).await {
                 Ok(Some(backup)) => {
                     let task = work_of(BackupTask::Delete(backup));
                     jobs.push(self.job_of(&mut status.deletion, task, now_ms).await?);
@@ -223,6 +225,12 @@ impl RestoreService {
         (step.job, step.problem) = (None, problem.map(|why| format!("job {id}: {why}")));
         Ok(Some(step.problem.is_none()))
     }
+}
+
+/// Gives up on a backup location after [`LIST_MAX`].
+async fn in_time<T>(listing: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    let silent = |_| Err(Failure::new(Code::Unavailable, "its place does not answer"));
+    timeout(LIST_MAX, listing).await.unwrap_or_else(silent)
 }
 
 fn work_of(task: BackupTask) -> Work {

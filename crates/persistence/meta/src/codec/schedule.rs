@@ -82,6 +82,7 @@ impl Stored for ScheduleStatus {
             transition: step(&self.transition).filter(|it| it.started_ms > 0),
             rows: self.rows,
             shrunk_ms: self.shrunk_ms.unwrap_or(0),
+            forgotten_ms: self.forgotten_ms.clone(),
         }
     }
 
@@ -102,6 +103,7 @@ impl Stored for ScheduleStatus {
             transition: step(wire.transition),
             rows: wire.rows,
             shrunk_ms: (wire.shrunk_ms > 0).then_some(wire.shrunk_ms),
+            forgotten_ms: wire.forgotten_ms,
         })
     }
 }

@@ -5,7 +5,7 @@ use holdfast_meta::{
     Expect,
     testing::{FaultyMetaStore, MetaCall, MetaFault},
 };
-use holdfast_types::{Code, Coded, Failure};
+use holdfast_types::{Code, Coded, Epoch, Failure, Lsn, Timestamp};
 use tempfile::TempDir;
 
 use super::*;

@@ -268,8 +268,9 @@ impl Mirror {
         let Some(before) = self.read().await? else {
             return Ok(None);
         };
-        // Check the format level before anything is changed.
+        // Check the format level and the server before anything is changed.
         FormatLevel::decode(before.keys.get(keys::FORMAT_LEVEL))?;
+        self.check_one_server(before.position.timeline).await?;
         let was_second = second_bucket::promote(&self.store).await?;
         let timeline = self
             .begin_timeline(Timeline::from_keys(&before.keys)?.number)

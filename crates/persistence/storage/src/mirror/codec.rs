@@ -2,11 +2,12 @@
 //! describes them.
 
 use bytes::Bytes;
+use holdfast_meta::{format_level::cluster_id_in, keys::CLUSTER_ID};
 use holdfast_proto::persisted::mirror as wire;
 use prost::Message;
 
 use super::Position;
-use crate::envelope;
+use crate::{envelope, timeline::ServerId};
 
 const MAGIC: [u8; 4] = *b"HFMR";
 const FORMAT_VERSION: u32 = 1;
@@ -17,7 +18,20 @@ pub(super) struct Keys {
     pub(super) position: Position,
     /// Whether these are all keys at that revision, and not changes up to it.
     pub(super) is_complete: bool,
+    /// The server that made the changes. `None` at format level 3, and in a complete copy, which has
+    /// the id among its keys.
+    pub(super) server: Option<ServerId>,
     pub(super) keys: Vec<KeyChange>,
+}
+
+impl Keys {
+    /// The server that wrote the object, if the object tells.
+    pub(super) fn writer(&self) -> Option<ServerId> {
+        self.server.or_else(|| {
+            let id = self.keys.iter().find(|it| it.key == CLUSTER_ID)?;
+            cluster_id_in(id.value.as_ref()?)
+        })
+    }
 }
 
 /// The last change of a key.
@@ -33,13 +47,14 @@ pub(super) fn encode(keys: &Keys) -> Bytes {
     let Keys {
         position,
         is_complete,
+        server,
         keys,
     } = keys;
     let message = wire::Keys {
         timeline: position.timeline,
         revision: position.revision,
         is_complete: *is_complete,
-        server: Bytes::new(),
+        server: server.iter().flatten().copied().collect(),
         keys: keys
             .iter()
             .map(|change| wire::Key {
@@ -61,7 +76,7 @@ pub(super) fn decode(bytes: &Bytes) -> Result<Keys, String> {
         revision,
         is_complete,
         keys,
-        server: _,
+        server,
     } = wire::Keys::decode(payload).map_err(|e| e.to_string())?;
     let keys = keys.into_iter().map(|key| {
         let wire::Key {
@@ -78,6 +93,7 @@ pub(super) fn decode(bytes: &Bytes) -> Result<Keys, String> {
     Ok(Keys {
         position: Position { timeline, revision },
         is_complete,
+        server: server[..].try_into().ok(),
         keys: keys.collect(),
     })
 }

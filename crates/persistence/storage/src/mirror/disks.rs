@@ -32,6 +32,7 @@ impl Mirror {
         let bytes = codec::encode(&Keys {
             position,
             is_complete: true,
+            server: None,
             keys: keys.collect(),
         });
         let name = names::disks(position.timeline, position.revision);

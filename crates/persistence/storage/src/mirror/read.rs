@@ -10,7 +10,10 @@ use super::{
     history::is_compared,
     names::{Kind, Name},
 };
-use crate::StorageError;
+use crate::{
+    StorageError,
+    timeline::{ServerId, check_server},
+};
 
 /// Objects with changes that are read concurrently.
 const READS: usize = 16;
@@ -99,9 +102,9 @@ impl Mirror {
         complete.sort_by_key(|name| std::cmp::Reverse(name.revision));
         let mut refused = None;
         for copy in complete {
-            match self.load(copy).await {
+            match self.load(copy, None).await {
                 Ok(base) => {
-                    let changes = self.changes_after(copy.revision, &names).await?;
+                    let changes = self.changes_after(&base, &names).await?;
                     return Ok(Some((base, changes)));
                 }
                 Err(damaged @ StorageError::Damaged { .. }) => {
@@ -114,15 +117,39 @@ impl Mirror {
         refused.map_or(Ok(None), Err)
     }
 
+    /// Refuses a timeline whose complete copies come from different servers. Nothing tells which of
+    /// them the other objects of the store belong to.
+    pub(super) async fn check_one_server(&self, timeline: u64) -> Result<(), StorageError> {
+        let mut names = self.names().await?;
+        names.retain(|name| name.timeline == timeline && name.kind == Kind::Complete);
+        let mut copies = BTreeMap::new();
+        for name in names {
+            match self.load(&name, None).await {
+                Err(StorageError::Damaged { .. } | StorageError::NotFound { .. }) => {}
+                copy => copies.extend(copy?.writer().map(|server| (server, name.to_string()))),
+            }
+        }
+        let mut names = copies.into_values();
+        let (Some(one), Some(other)) = (names.next(), names.next()) else {
+            return Ok(());
+        };
+        let problem = format!(
+            "it was written by another server than {other}: move the objects that were copied here from another store away"
+        );
+        Err(StorageError::damaged(&one, problem))
+    }
+
     async fn changes_after(
         &self,
-        copied: u64,
+        copy: &Keys,
         names: &[Name],
     ) -> Result<Vec<KeyChange>, StorageError> {
+        let copied = copy.position.revision;
+        let server = copy.writer();
         let later = names
             .iter()
             .filter(|name| matches!(name.kind, Kind::Changes(_)) && name.revision > copied);
-        let reads: Vec<_> = later.map(|name| self.load(name)).collect();
+        let reads: Vec<_> = later.map(|name| self.load(name, server)).collect();
         let objects = stream::iter(reads).buffered(READS).try_collect().await;
         let objects: Vec<Keys> = objects.map_err(|error| match error {
             StorageError::Damaged { path, problem } => {
@@ -136,11 +163,18 @@ impl Mirror {
         Ok(changes.filter(|change| change.revision > copied).collect())
     }
 
-    pub(super) async fn load(&self, name: &Name) -> Result<Keys, StorageError> {
+    /// Reads an object. One that was written by another server than `server` counts as damaged.
+    pub(super) async fn load(
+        &self,
+        name: &Name,
+        server: Option<ServerId>,
+    ) -> Result<Keys, StorageError> {
         let path = name.to_string();
         let bytes = self.store.get_named(&path).await?;
         let keys =
             codec::decode(&bytes).map_err(|problem| StorageError::damaged(&path, problem))?;
+        check_server(server, keys.writer())
+            .map_err(|problem| StorageError::damaged(&path, problem))?;
         let named = Position {
             timeline: name.timeline,
             revision: name.revision,

@@ -1,12 +1,12 @@
 //! Verifies the mirror against the metadata store, and writes it again from there.
 
-use holdfast_meta::{Range, keys};
+use holdfast_meta::{Range, format_level::cluster_id_in, keys};
 
 use super::{
     KeyChange, LOG_NODES, Mirror, Position, is_mirrored,
     names::{FOLDER, Name},
 };
-use crate::{StorageError, second_bucket::is_about_first_store};
+use crate::{StorageError, second_bucket::is_about_first_store, timeline::ServerId};
 
 /// Prefixes of the keys whose loss is looked for.
 const COMPARED: [&str; 5] = [
@@ -33,7 +33,7 @@ impl Mirror {
         let mut damaged = Vec::new();
         names.retain(|name| name.timeline == timeline);
         for name in names {
-            match self.load(&name).await {
+            match self.load(&name, server_of(present)).await {
                 Ok(_) | Err(StorageError::NotFound { .. }) => {}
                 Err(error @ StorageError::Damaged { .. }) => {
                     damaged.push((name.to_string(), error.to_string()));
@@ -110,10 +110,18 @@ impl Mirror {
             .await?;
         // The new copy may have the same name.
         if let Some(name) = name
-            && matches!(self.load(&name).await, Err(StorageError::Damaged { .. }))
+            && matches!(
+                self.load(&name, server_of(present)).await,
+                Err(StorageError::Damaged { .. })
+            )
         {
             self.store.delete_named(object).await?;
         }
         Ok(true)
     }
+}
+
+fn server_of(present: &Range) -> Option<ServerId> {
+    let id = present.items.iter().find(|it| it.key == keys::CLUSTER_ID)?;
+    cluster_id_in(&id.value)
 }

@@ -28,7 +28,10 @@ use parking_lot::Mutex;
 use tokio::{sync, task::JoinSet, time::sleep};
 
 use super::{KeyChange, Kind, LOG_NODES, Mirror, Position, is_mirrored};
-use crate::StorageError;
+use crate::{
+    StorageError,
+    timeline::{ServerId, Timeline},
+};
 
 /// Time between attempts to write what is left in the outbox.
 const RETRY_EVERY: Duration = Duration::from_secs(1);
@@ -132,6 +135,7 @@ struct Shared {
 struct Sink {
     mirror: Mirror,
     timeline: u64,
+    server: Option<ServerId>,
 }
 
 /// The changes that have not been written to the mirror yet.
@@ -207,7 +211,14 @@ impl MirroredStore {
     /// [`AttachError::Outdated`] if the metadata store went back in time.
     pub async fn attach(&self, mirror: Mirror) -> Result<(), AttachError> {
         let (Position { timeline, .. }, _) = mirror.compare(&*self.0.inner).await?;
-        self.0.sink.get_or_init(|| Sink { mirror, timeline });
+        let Timeline { server, .. } = Timeline::of(&*self.0.inner)
+            .await
+            .map_err(MirrorError::from)?;
+        self.0.sink.get_or_init(|| Sink {
+            mirror,
+            timeline,
+            server,
+        });
         Ok(self.0.settle().await?)
     }
 
@@ -333,7 +344,9 @@ impl Shared {
         }
         let count = changes.len();
         let is_acknowledged = !changes.iter().all(is_note_of_restore);
-        sink.mirror.write_changes(sink.timeline, changes).await?;
+        sink.mirror
+            .write_changes(sink.timeline, sink.server, changes)
+            .await?;
         if is_acknowledged {
             self.confirm_timeline(sink).await?;
         }

@@ -219,6 +219,7 @@ fn the_bytes_stay_readable() {
             revision: 17,
         },
         is_complete: false,
+        server: None,
         keys: vec![
             KeyChange {
                 key: "names/a".to_owned(),

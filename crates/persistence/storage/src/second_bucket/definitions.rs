@@ -97,7 +97,9 @@ impl Session<'_> {
                 let putting = async {
                     self.put_history(&puts).await?;
                     let changes = puts.definitions.clone();
-                    self.mirror.write_changes(timeline, changes).await?;
+                    self.mirror
+                        .write_changes(timeline, self.timeline.server, changes)
+                        .await?;
                     if objects == 0 {
                         let at = Position { timeline, revision };
                         self.mirror.write_complete(at, state.complete()).await?;

@@ -5,6 +5,8 @@
 //! in the former timeline, and its old manifests are deleted. The definitions are written last, so
 //! an interrupted attempt is repeated.
 
+mod level_3;
+
 use std::{
     collections::{BTreeMap, BTreeSet, HashSet},
     sync::Arc,
@@ -13,7 +15,7 @@ use std::{
 use bytes::Bytes;
 use futures::TryStreamExt;
 use holdfast_meta::{
-    Range, keys,
+    FormatLevel, Range, keys,
     origin::Origin,
     topology::{Group, Phase, SiteId, Topology},
 };
@@ -45,6 +47,10 @@ pub(super) fn forks(
             .find(|it| it.key == key)
             .map(|it| &it.value)
     };
+    // From level 4 on, each seeding begins a timeline. Without a new one, the site has followed any
+    // failover with all its records, and the bucket must keep them.
+    let has_kept_timeline = FormatLevel::decode(before.get(keys::FORMAT_LEVEL))? >= FormatLevel::V4
+        && before.get(keys::SEEDED_TIMELINE) == value(keys::SEEDED_TIMELINE);
     let mut forks = Forks::new();
     let Some((before, now)) = before.get(keys::TOPOLOGY).zip(value(keys::TOPOLOGY)) else {
         return Ok(forks);
@@ -55,7 +61,8 @@ pub(super) fn forks(
     for channel in channels {
         let was = before.group_of(*channel);
         let is = now.group_of(*channel);
-        if was.name != is.name || !was_seeded(now.me, was, is) {
+        let has_followed = has_kept_timeline && was.phase != Phase::Seeding;
+        if was.name != is.name || has_followed || !was_seeded(now.me, was, is) {
             continue;
         }
         // A position that is too early only costs some of the past.
@@ -108,18 +115,6 @@ impl Session<'_> {
             crate::history::carry_over(&self.second, parent, self.timeline.number, |_| true)
                 .await?,
         )
-    }
-
-    /// Deletes the records after these forks, for a site that has stayed in its timeline.
-    pub(super) async fn truncate_archives(&self, forks: &Forks) -> Result<(), Failure> {
-        for (channel, fork) in forks {
-            self.history
-                .archive(*channel)
-                .await?
-                .truncate(*fork)
-                .await?;
-        }
-        Ok(())
     }
 
     /// Deletes the manifests and bases that the second bucket has after these forks.
@@ -225,5 +220,50 @@ impl Session<'_> {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_meta::{
+        MemoryStore, MetaStore, Txn,
+        topology::{Fork, Site},
+    };
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_failover_rewinds_only_the_bucket_of_a_site_that_was_seeded() {
+        let meta = MemoryStore::new();
+        let commit = async |txn: Txn| {
+            meta.txn(txn).await.map(drop).unwrap();
+            meta.range("").await.unwrap()
+        };
+        let mut topology = Topology::alone(Site::default());
+        let before =
+            commit(FormatLevel::for_new_store().put(keys::TOPOLOGY, topology.to_bytes())).await;
+        let before: BTreeMap<_, _> = before
+            .items
+            .into_iter()
+            .map(|it| (it.key, it.value))
+            .collect();
+        let positions = Forks::from([(ChannelId(0), Lsn(5))]);
+        topology.groups[0].term = 2;
+        topology.groups[0].forks.push(Fork {
+            term: 2,
+            positions: positions.clone(),
+            primary: SiteId(1),
+            ..Fork::default()
+        });
+
+        let followed = commit(Txn::new().put(keys::TOPOLOGY, topology.to_bytes())).await;
+        assert!(
+            forks(&before, &followed, &[ChannelId(0)])
+                .unwrap()
+                .is_empty()
+        );
+        let seeded =
+            commit(Txn::new().put(keys::SEEDED_TIMELINE, Bytes::from_static(b"new"))).await;
+        assert_eq!(forks(&before, &seeded, &[ChannelId(0)]).unwrap(), positions);
     }
 }
