@@ -1,18 +1,18 @@
 //! An object store for tests that fails on demand. It wraps another one.
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     fmt, io,
-    ops::Range,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
+    time::{Duration, UNIX_EPOCH},
 };
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::{StreamExt, stream::BoxStream};
+use futures::{StreamExt, TryStreamExt, stream::BoxStream};
 use object_store::{
     CopyOptions, GetOptions, GetRange, GetResult, GetResultPayload, ListResult, MultipartUpload,
     ObjectMeta, ObjectStore, PutMode, PutMultipartOptions, PutOptions, PutPayload, PutResult,
@@ -43,10 +43,59 @@ pub enum Fault {
     Interrupted(usize),
 }
 
+/// A kind of call of an object store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Call {
+    /// Writes an object.
+    Put,
+    /// Reads an object, or its size.
+    Get,
+    /// Deletes objects.
+    Delete,
+    /// Lists objects.
+    List,
+    /// Copies an object.
+    Copy,
+}
+
+/// Chooses the faults of a [`FaultyStore`] call by call.
+#[async_trait]
+pub trait Rule: fmt::Debug + Send + Sync {
+    /// Returns the fault of a call, if it has one. The call waits until this returns.
+    async fn fault_of(&self, call: Call) -> Option<Fault>;
+}
+
+/// The clock of a store whose time a test has set.
+#[derive(Debug, Default)]
+struct Dates {
+    now_ms: Option<u64>,
+    written_ms: BTreeMap<Path, u64>,
+}
+
+impl Dates {
+    /// Records the date of a new object. A copy keeps that of its `source`, as in a folder, where
+    /// both names belong to one file.
+    fn record(&mut self, path: &Path, source: Option<&Path>) {
+        let kept = source.and_then(|source| self.written_ms.get(source).copied());
+        if let Some(ms) = kept.or(self.now_ms) {
+            self.written_ms.insert(path.clone(), ms);
+        }
+    }
+
+    fn dated(&self, mut object: ObjectMeta) -> ObjectMeta {
+        if let Some(ms) = self.written_ms.get(&object.location) {
+            object.last_modified = (UNIX_EPOCH + Duration::from_millis(*ms)).into();
+        }
+        object
+    }
+}
+
 /// An object store that fails as it is told to, and counts the calls that reach it.
 #[derive(Debug)]
 pub struct FaultyStore {
     inner: Arc<dyn ObjectStore>,
+    rule: Mutex<Option<Arc<dyn Rule>>>,
+    dates: Arc<Mutex<Dates>>,
     puts: Mutex<VecDeque<Option<Fault>>>,
     gets: Mutex<VecDeque<Option<Fault>>>,
     deletes: Mutex<VecDeque<Option<Fault>>>,
@@ -61,6 +110,8 @@ impl FaultyStore {
     pub fn new(inner: Arc<dyn ObjectStore>) -> Arc<Self> {
         Arc::new(Self {
             inner,
+            rule: Mutex::default(),
+            dates: Arc::default(),
             puts: Mutex::default(),
             gets: Mutex::default(),
             deletes: Mutex::default(),
@@ -68,6 +119,16 @@ impl FaultyStore {
             is_unavailable: AtomicBool::new(false),
             refused: AtomicU64::new(0),
         })
+    }
+
+    /// Lets `rule` delay and fail each call, except uploads in parts.
+    pub fn set_rule(&self, rule: Arc<dyn Rule>) {
+        *self.rule.lock() = Some(rule);
+    }
+
+    /// Sets the date of the objects that are written from now on, in Unix milliseconds.
+    pub fn set_time(&self, now_ms: u64) {
+        self.dates.lock().now_ms = Some(now_ms);
     }
 
     /// Makes all reads fail, or work again.
@@ -112,6 +173,40 @@ impl FaultyStore {
     pub fn ranges(&self) -> Vec<GetRange> {
         self.asked.lock().iter().flatten().cloned().collect()
     }
+
+    /// Asks the rule about a call. Returns the fault that is left for after the call, or the error
+    /// of a call that must have no effect. A `queued` fault overrides that of the rule.
+    fn begin(
+        &self,
+        call: Call,
+        queued: Option<Fault>,
+    ) -> impl Future<Output = Result<Option<Fault>>> + use<> {
+        let rule = self.rule.lock().clone();
+        async move {
+            let fault = match rule {
+                Some(rule) => queued.or(rule.fault_of(call).await),
+                None => queued,
+            };
+            fail_before(fault).map(|()| fault)
+        }
+    }
+
+    /// Applies the fault of a call that answers with a stream.
+    fn stream<T: Send + 'static>(
+        &self,
+        call: Call,
+        queued: Option<Fault>,
+        open: impl FnOnce(&dyn ObjectStore) -> BoxStream<'static, Result<T>> + Send + 'static,
+    ) -> BoxStream<'static, Result<T>> {
+        let begun = self.begin(call, queued);
+        let inner = Arc::clone(&self.inner);
+        let items = async move {
+            let fault = begun.await?;
+            let items = open(&*inner).map(move |item| fail_after(fault, item?));
+            Ok::<_, object_store::Error>(items)
+        };
+        futures::stream::once(items).try_flatten().boxed()
+    }
 }
 
 fn failed(kind: io::ErrorKind, what: &str) -> object_store::Error {
@@ -154,8 +249,8 @@ impl ObjectStore for FaultyStore {
         payload: PutPayload,
         opts: PutOptions,
     ) -> Result<PutResult> {
-        let fault = self.puts.lock().pop_front().flatten();
-        fail_before(fault)?;
+        let queued = self.puts.lock().pop_front().flatten();
+        let fault = self.begin(Call::Put, queued).await?;
         if fault == Some(Fault::NoConditionalPut) && opts.mode != PutMode::Overwrite {
             return Err(object_store::Error::NotImplemented {
                 operation: "conditional put".to_owned(),
@@ -169,6 +264,7 @@ impl ObjectStore for FaultyStore {
             });
         }
         let done = self.inner.put_opts(location, payload, opts).await?;
+        self.dates.lock().record(location, None);
         fail_after(fault, done)
     }
 
@@ -186,13 +282,15 @@ impl ObjectStore for FaultyStore {
                 .fetch_add(u64::from(options.head), Ordering::SeqCst);
             return Err(failed(io::ErrorKind::TimedOut, "no answer"));
         }
-        if options.head {
-            return self.inner.get_opts(location, options).await;
-        }
-        self.asked.lock().push(options.range.clone());
-        let fault = self.gets.lock().pop_front().flatten();
-        fail_before(fault)?;
-        let found = fail_after(fault, self.inner.get_opts(location, options).await?)?;
+        let queued = if options.head {
+            None
+        } else {
+            self.asked.lock().push(options.range.clone());
+            self.gets.lock().pop_front().flatten()
+        };
+        let fault = self.begin(Call::Get, queued).await?;
+        let mut found = fail_after(fault, self.inner.get_opts(location, options).await?)?;
+        found.meta = self.dates.lock().dated(found.meta);
         let meta = found.meta.clone();
         let range = found.range.clone();
         let attributes = found.attributes.clone();
@@ -229,36 +327,35 @@ impl ObjectStore for FaultyStore {
         })
     }
 
-    async fn get_ranges(&self, location: &Path, ranges: &[Range<u64>]) -> Result<Vec<Bytes>> {
-        self.inner.get_ranges(location, ranges).await
-    }
-
     fn delete_stream(
         &self,
         locations: BoxStream<'static, Result<Path>>,
     ) -> BoxStream<'static, Result<Path>> {
-        let fault = self.deletes.lock().pop_front().flatten();
-        match fail_before(fault) {
-            Ok(()) => {
-                let deleted = self.inner.delete_stream(locations);
-                deleted
-                    .map(move |path| path.and_then(|p| fail_after(fault, p)))
-                    .boxed()
-            }
-            Err(e) => futures::stream::iter([Err(e)]).boxed(),
-        }
+        let queued = self.deletes.lock().pop_front().flatten();
+        self.stream(Call::Delete, queued, |inner| inner.delete_stream(locations))
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
-        self.inner.list(prefix)
+        let prefix = prefix.cloned();
+        let dates = Arc::clone(&self.dates);
+        self.stream(Call::List, None, move |inner| inner.list(prefix.as_ref()))
+            .map_ok(move |object| dates.lock().dated(object))
+            .boxed()
     }
 
     async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
-        self.inner.list_with_delimiter(prefix).await
+        let fault = self.begin(Call::List, None).await?;
+        let mut listed = self.inner.list_with_delimiter(prefix).await?;
+        let dated = |object| self.dates.lock().dated(object);
+        listed.objects = listed.objects.into_iter().map(dated).collect();
+        fail_after(fault, listed)
     }
 
     async fn copy_opts(&self, from: &Path, to: &Path, options: CopyOptions) -> Result<()> {
-        self.inner.copy_opts(from, to, options).await
+        let fault = self.begin(Call::Copy, None).await?;
+        self.inner.copy_opts(from, to, options).await?;
+        self.dates.lock().record(to, Some(from));
+        fail_after(fault, ())
     }
 }
 

@@ -31,7 +31,12 @@ impl Plan {
     pub fn draw(seed: u64) -> Self {
         let rng = &mut StdRng::seed_from_u64(seed);
         let layout = Layout::draw(rng, seed);
-        let seconds = rng.random_range(8..20);
+        let mut seconds = rng.random_range(8..20);
+        if layout.division && !layout.namespaces {
+            // Each restore, backup and standby copies the dozens of segments of a shard that is
+            // divided by vector, and each copy goes on merging them.
+            seconds = 4 + seconds / 4;
+        }
         let mut steps: Vec<Step> = Vec::new();
         let counts = if seed % 8 == 1 {
             // Many promises about a disaster hold only if nothing else goes wrong.

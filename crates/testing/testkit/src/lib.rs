@@ -3,6 +3,7 @@
 //! | module          | what it knows                                                             |
 //! |-----------------|---------------------------------------------------------------------------|
 //! | [`rig`]         | roles that start, crash and start again over the same directories         |
+//! | [`settings`]    | the settings of the roles, and the first collection                       |
 //! | [`fleet`]       | several stream-nodes behind one interface: the owner answers              |
 //! | [`rows`]        | the collection of the tests, and its rows                                 |
 //! | [`reading`]     | reading like a proxy: one view, both kinds of node, merged                |
@@ -18,6 +19,7 @@ pub mod query_nodes;
 pub mod reading;
 pub mod rig;
 pub mod rows;
+pub mod settings;
 pub mod wait;
 
 pub use failing_log::FailingLog;
@@ -25,5 +27,6 @@ pub use fleet::Fleet;
 pub use model::{Change, Model};
 pub use query_nodes::QueryNodes;
 pub use reading::Seen;
-pub use rig::{Nodes, Rig, Settings};
+pub use rig::{Nodes, Rig};
+pub use settings::Settings;
 pub use wait::until;

@@ -60,7 +60,7 @@ pub const ARROWS: &[(&str, &str)] = &[
     ("wal-sim", "types disk wal-protocol journal"),
     // The complete quorum log on a simulated network. Nothing depends on it.
     ("wal-turmoil", "types runtime meta wal disk journal wal-protocol log-node log-maintenance \
-        log-store quorum-wal"),
+        log-store quorum-wal storage"),
     // `meta` for the pointers to manifests.
     ("storage", "types crypto proto runtime meta"),
     // The format of backups. Both the coordinator and `holdfast bootstrap` use it.

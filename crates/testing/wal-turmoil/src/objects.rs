@@ -1,16 +1,12 @@
 //! The object storage that all hosts share. It is slow, sometimes unavailable, and sometimes loses
 //! the answer to a request that it executed.
 
-use std::{fmt, io, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use futures::stream::BoxStream;
 use holdfast_log_store::{LogStore, Options};
-use object_store::{
-    CopyOptions, Error, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta,
-    ObjectStore, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result, memory::InMemory,
-    path::Path,
-};
+use holdfast_storage::testing::{Call, Fault, FaultyStore, Rule};
+use object_store::memory::InMemory;
 use parking_lot::Mutex;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
@@ -25,7 +21,7 @@ pub(crate) struct SimObjectStore(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    inner: InMemory,
+    inner: Arc<InMemory>,
     state: Mutex<State>,
 }
 
@@ -40,7 +36,7 @@ struct State {
 impl SimObjectStore {
     pub(crate) fn new(seed: u64, lost: f64) -> Self {
         Self(Arc::new(Shared {
-            inner: InMemory::new(),
+            inner: Arc::default(),
             state: Mutex::new(State {
                 rng: StdRng::seed_from_u64(seed),
                 lost,
@@ -57,7 +53,9 @@ impl SimObjectStore {
             call_timeout: Duration::from_secs(1),
             ..Options::default()
         };
-        LogStore::new(Arc::new(self.clone()), CLUSTER, options)
+        let store = FaultyStore::new(Arc::clone(&self.0.inner) as _);
+        store.set_rule(Arc::new(self.clone()));
+        LogStore::new(store, CLUSTER, options)
     }
 
     pub(crate) fn unavailable_until(&self, until: Duration) {
@@ -70,8 +68,14 @@ impl SimObjectStore {
         state.lost = 0.0;
         state.unavailable_until = Duration::ZERO;
     }
+}
 
-    async fn call<T>(&self, call: impl Future<Output = Result<T>>) -> Result<T> {
+#[async_trait]
+impl Rule for SimObjectStore {
+    async fn fault_of(&self, call: Call) -> Option<Fault> {
+        if !matches!(call, Call::Put | Call::Get) {
+            return None;
+        }
         let (delay, loses_requests, loses_answers) = {
             let State {
                 rng,
@@ -86,70 +90,9 @@ impl SimObjectStore {
         };
         tokio::time::sleep(delay).await;
         if loses_requests {
-            return Err(no_answer());
-        }
-        let done = call.await?;
-        if loses_answers {
-            Err(no_answer())
+            Some(Fault::Unavailable)
         } else {
-            Ok(done)
+            loses_answers.then_some(Fault::AnswerLost)
         }
-    }
-}
-
-fn no_answer() -> Error {
-    Error::Generic {
-        store: "simulated",
-        source: Box::new(io::Error::from(io::ErrorKind::TimedOut)),
-    }
-}
-
-impl fmt::Display for SimObjectStore {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("simulated")
-    }
-}
-
-#[async_trait]
-impl ObjectStore for SimObjectStore {
-    async fn put_opts(
-        &self,
-        location: &Path,
-        payload: PutPayload,
-        options: PutOptions,
-    ) -> Result<PutResult> {
-        self.call(self.0.inner.put_opts(location, payload, options))
-            .await
-    }
-
-    async fn put_multipart_opts(
-        &self,
-        location: &Path,
-        options: PutMultipartOptions,
-    ) -> Result<Box<dyn MultipartUpload>> {
-        self.0.inner.put_multipart_opts(location, options).await
-    }
-
-    async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
-        self.call(self.0.inner.get_opts(location, options)).await
-    }
-
-    fn delete_stream(
-        &self,
-        locations: BoxStream<'static, Result<Path>>,
-    ) -> BoxStream<'static, Result<Path>> {
-        self.0.inner.delete_stream(locations)
-    }
-
-    fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
-        self.0.inner.list(prefix)
-    }
-
-    async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
-        self.0.inner.list_with_delimiter(prefix).await
-    }
-
-    async fn copy_opts(&self, from: &Path, to: &Path, options: CopyOptions) -> Result<()> {
-        self.0.inner.copy_opts(from, to, options).await
     }
 }

@@ -3,7 +3,7 @@
 
 #![expect(clippy::unwrap_used, reason = "tests")]
 
-mod bucket;
+mod client;
 mod folders;
 mod world;
 
@@ -22,7 +22,7 @@ use proptest::{
 };
 
 use self::{
-    bucket::Fate,
+    client::Fate,
     world::{GRACE, Process, World},
 };
 
@@ -74,7 +74,7 @@ async fn a_coordinator_that_stalls_never_completes_a_backup_without_its_objects(
             world.wait(GRACE + Duration::from_secs(1));
             world.collect(&mut new).await.unwrap();
         }
-        assert_eq!(world.bucket.count("data").await, 3, "call {call}");
+        assert_eq!(world.count("data").await, 3, "call {call}");
         refused += u32::from(made.is_err());
         if !has_stalled {
             assert!(made.is_ok() && refused > 5, "{refused} of {call}");
@@ -137,7 +137,7 @@ async fn an_expedited_collection_spares_the_files_of_a_snapshot_that_is_arriving
     let (written, ()) = tokio::join!(snapshots.write_after(fetch, &backup, manifests), pass);
     written.unwrap();
     assert_eq!(new.whole_backups().await, BTreeMap::from([(name, 3)]));
-    assert_eq!(world.bucket.count("data").await, 6);
+    assert_eq!(world.count("data").await, 6);
 }
 
 #[derive(Clone, Debug)]

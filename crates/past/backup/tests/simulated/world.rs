@@ -1,12 +1,9 @@
 //! Coordinators that take each other's place over one bucket, with collections and backups.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, atomic::Ordering::SeqCst},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures::StreamExt;
 use holdfast_backup::{
     BackedUpState, ExportedCollection, OwnBackups, Placement, Progress, RestoreTarget,
 };
@@ -18,13 +15,15 @@ use holdfast_storage::{
     CacheOptions, CommitError, FileEntry, Manifest, Manifests, NextManifest, SegmentEntry, Store,
     gc::{Collector, Now, Pins, Policy},
     paths,
+    testing::FaultyStore,
 };
 use holdfast_types::{
     ChannelId, Epoch, Failure, FileRole, Lsn, ManifestVersion, Pk, Sector, SegmentId, ShardId,
     Timestamp,
 };
+use object_store::{ObjectStore, memory::InMemory, path::Path};
 
-use crate::bucket::{Bucket, Client};
+use crate::client::Client;
 
 pub(crate) const GRACE: Duration = Duration::from_secs(3_600);
 /// When everything begins, in Unix milliseconds.
@@ -32,7 +31,9 @@ const START_MS: i64 = 1_800_000_000_000;
 
 /// The simulated state that outlives processes.
 pub(crate) struct World {
-    pub(crate) bucket: Arc<Bucket>,
+    bucket: Arc<FaultyStore>,
+    /// The time by the clock of the bucket.
+    bucket_ms: u64,
     meta: Arc<dyn MetaStore>,
     cache: tempfile::TempDir,
     elapsed: Duration,
@@ -41,7 +42,7 @@ pub(crate) struct World {
 
 /// A coordinator.
 pub(crate) struct Process {
-    pub(crate) client: Client,
+    pub(crate) client: Arc<Client>,
     pub(crate) target: RestoreTarget,
     pub(crate) own: Arc<OwnBackups>,
     pins: Pins,
@@ -52,10 +53,12 @@ pub(crate) struct Process {
 
 impl World {
     pub(crate) fn new(bucket_ahead_ms: i64) -> Self {
-        let bucket = Arc::new(Bucket::default());
-        bucket.now_ms.store(START_MS + bucket_ahead_ms, SeqCst);
+        let bucket = FaultyStore::new(Arc::new(InMemory::new()));
+        let bucket_ms = (START_MS + bucket_ahead_ms).unsigned_abs();
+        bucket.set_time(bucket_ms);
         Self {
             bucket,
+            bucket_ms,
             meta: Arc::new(MemoryStore::new()),
             cache: tempfile::tempdir().unwrap(),
             elapsed: Duration::ZERO,
@@ -65,18 +68,25 @@ impl World {
 
     pub(crate) fn wait(&mut self, time: Duration) {
         self.elapsed += time;
-        let ms = i64::try_from(time.as_millis()).unwrap();
-        self.bucket.now_ms.fetch_add(ms, SeqCst);
+        self.bucket_ms += u64::try_from(time.as_millis()).unwrap();
+        self.bucket.set_time(self.bucket_ms);
+    }
+
+    /// Returns the number of objects below a folder of the bucket.
+    pub(crate) async fn count(&self, folder: &str) -> usize {
+        self.bucket.list(Some(&Path::from(folder))).count().await
     }
 
     /// Starts a coordinator. It removes what unfinished restores have left.
     pub(crate) async fn start(&mut self, ahead_ms: i64) -> Process {
-        let client = Client::new(&self.bucket);
+        let client = Arc::<Client>::default();
+        let bucket = FaultyStore::new(Arc::clone(&self.bucket) as _);
+        bucket.set_rule(Arc::clone(&client) as _);
         let name = self.new_name();
         let folder = self.cache.path().join(name);
         let bytes_max = 1 << 20;
         let cache = CacheOptions { folder, bytes_max };
-        let store = Arc::new(Store::new(Arc::new(client.clone()), &cache).unwrap());
+        let store = Arc::new(Store::new(bucket, &cache).unwrap());
         let catalog = Catalog::open(Arc::clone(&self.meta), Timestamp(1));
         let target = RestoreTarget {
             catalog: catalog.await.unwrap(),

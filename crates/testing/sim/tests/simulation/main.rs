@@ -17,7 +17,7 @@ const SEEDS: &[u64] = &[102, 110, 114];
 /// A seed that draws three combined nodes.
 const REPEATED_SEEDS: &[u64] = &[101];
 /// The layouts that the fixed seeds do not cover. Each runs with the shortest of its first plans
-/// that have a fault.
+/// that have a fault. Plans with division come last, because their steps cost more.
 const LAYOUTS: &[(&str, &[Shape])] = &[
     ("separate_roles", &[Shape::Separate]),
     ("two_sites", &[Shape::Folder, Shape::Bucket]),
@@ -104,7 +104,7 @@ fn short_seed_passes(sites: &[Shape]) -> Result<(), Failed> {
         .map(|seed| (seed, Plan::draw(seed)))
         .filter(|(_, plan)| plan.layout.sites == sites && has_fault(plan))
         .take(8)
-        .min_by_key(|(_, plan)| plan.steps.len())
+        .min_by_key(|(_, plan)| (plan.layout.division, plan.steps.len()))
         .map(|(seed, _)| seed);
     let case = Case {
         seed: seed.ok_or("no seed draws this layout")?,

@@ -1,86 +1,35 @@
-//! Random histories with backups and restores, against an exact model. A coordinator runs
-//! alongside, and merges segments whenever it wants.
+//! Backup tasks that overlap writes, or whose coordinator ends at a chosen step.
 
 #![expect(clippy::unwrap_used, reason = "tests")]
 
 mod branches;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use holdfast_backup::testing::Folders;
 use holdfast_coordinator::CoordinatorService;
 use holdfast_meta::{DEFAULT_DATABASE, JobState, NewCollection, Work};
-use holdfast_node_api::{Coordinator, StreamNode, coordinator::CollectionName};
-use holdfast_runtime::{Clock, Shutdown, SystemClock};
+use holdfast_node_api::{Coordinator, StreamNode};
+use holdfast_runtime::SystemClock;
 use holdfast_testkit::{Change, Model, Rig, Settings, until};
 use holdfast_types::{
-    CollectionId, Epoch, Timestamp,
+    CollectionId, Timestamp,
     backup::{
         BackupJobRequest, BackupName, BackupOutcome, BackupReport, BackupScope, BackupTask,
         NewBackup, Restore,
     },
 };
-use holdfast_worker::WorkerService;
-use proptest::{
-    collection::vec,
-    prelude::*,
-    sample::Index,
-    test_runner::{Config, RngAlgorithm, TestRng, TestRunner},
-};
 
-#[derive(Clone, Debug)]
-enum Op {
-    Put(Vec<i64>),
-    Delete(Vec<i64>),
-    Truncate,
-    Flush,
-    Compact,
-    BuildIndexes,
-    Crash,
-    /// Backs up while these keys are written and deleted, to the server's own store or a folder.
-    Backup {
-        keys: Vec<i64>,
-        own: bool,
-    },
-    /// Verifies by a test restore.
-    Prove(Index),
-    /// Restores under another name, compares, and drops the copy.
-    RestoreCopy(Index),
-    RestoreInPlace(Index),
-    Undo,
-    DeleteBackup(Index),
-}
-
-fn op() -> impl Strategy<Value = Op> {
-    let keys = || vec(0..24_i64, 1..8);
-    prop_oneof![
-        8 => keys().prop_map(Op::Put),
-        4 => keys().prop_map(Op::Delete),
-        1 => Just(Op::Truncate),
-        4 => Just(Op::Flush),
-        1 => Just(Op::Compact),
-        1 => Just(Op::BuildIndexes),
-        1 => Just(Op::Crash),
-        5 => (keys(), any::<bool>()).prop_map(|(keys, own)| Op::Backup { keys, own }),
-        1 => any::<Index>().prop_map(Op::Prove),
-        3 => any::<Index>().prop_map(Op::RestoreCopy),
-        3 => any::<Index>().prop_map(Op::RestoreInPlace),
-        2 => Just(Op::Undo),
-        1 => any::<Index>().prop_map(Op::DeleteBackup),
-    ]
-}
+use crate::coordinator::{Running, components};
 
 type Rows = BTreeMap<i64, i64>;
 
 struct World {
     rig: Rig,
-    coordinator: Option<(Arc<CoordinatorService>, Shutdown)>,
+    coordinator: Option<Running>,
     place: tempfile::TempDir,
     model: Model,
     /// The backups, with the rows that they must have.
     backups: Vec<(BackupName, Rows)>,
-    /// The collections that an undo brings back, each with its model, the newest last.
-    previous: Vec<(CollectionId, Model)>,
     number: i64,
 }
 
@@ -92,7 +41,6 @@ impl World {
             place: tempfile::tempdir().unwrap(),
             model: Model::default(),
             backups: Vec::new(),
-            previous: Vec::new(),
             number: 0,
         };
         world.start_coordinator().await;
@@ -100,57 +48,17 @@ impl World {
     }
 
     async fn start_coordinator(&mut self) {
-        let nodes = &*self.rig;
-        let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
-        let components = holdfast_worker::Components {
-            catalog: Arc::clone(&nodes.catalog),
-            store: Arc::clone(nodes.manifests.store()),
-            manifests: Arc::clone(&nodes.manifests),
-            clock: Arc::clone(&clock),
-            pool: Arc::clone(&nodes.pool),
-            budget: Arc::clone(&nodes.budget),
-            epoch: Epoch(u64::MAX),
-        };
-        let worker = WorkerService::new(holdfast_worker::Options::default(), components);
-        let components = holdfast_coordinator::Components {
-            wal: Arc::clone(&nodes.wal) as _,
-            catalog: Arc::clone(&nodes.catalog),
-            manifests: Arc::clone(&nodes.manifests),
-            store: Arc::clone(nodes.manifests.store()),
-            streams: Arc::clone(&nodes.streams) as _,
-            queries: Arc::clone(&nodes.queries) as _,
-            worker: Arc::new(worker),
-            clock,
-            budget: Arc::clone(&nodes.budget),
-            graph_builder: Default::default(),
-            workers: Arc::new(|| 1),
-            channels: holdfast_meta::Channels::fixed(1),
-            locations: Arc::new(Folders),
-            access: holdfast_access::Access::open(Arc::clone(&nodes.meta) as _)
-                .await
-                .unwrap(),
-            release: "test".to_owned(),
-            recovery: holdfast_coordinator::RecoveryOptions {
-                window: std::time::Duration::ZERO,
-                ..Default::default()
-            },
-        };
+        let components = components(&self.rig, Arc::new(SystemClock::new()), Duration::ZERO).await;
         let options = holdfast_coordinator::Options::default();
-        let opened = CoordinatorService::open(options, components).await;
-        let coordinator = opened.unwrap();
-        let shutdown = Shutdown::new();
-        drop(shutdown.spawn(Arc::clone(&coordinator).run(shutdown.clone())));
-        self.coordinator = Some((coordinator, shutdown));
+        self.coordinator = Some(Running::start(options, components).await);
     }
 
     async fn stop_coordinator(&mut self) {
-        let (_, shutdown) = self.coordinator.take().unwrap();
-        shutdown.trigger();
-        assert!(shutdown.drained(std::time::Duration::from_secs(20)).await);
+        self.coordinator.take().unwrap().stop().await;
     }
 
     fn coordinator(&self) -> &CoordinatorService {
-        &self.coordinator.as_ref().unwrap().0
+        &self.coordinator.as_ref().unwrap().service
     }
 
     /// Runs a backup task to its end, and returns its report.
@@ -232,7 +140,7 @@ impl World {
             is_full: false,
             bytes_per_second: None,
         });
-        let coordinator = Arc::clone(&self.coordinator.as_ref().unwrap().0);
+        let coordinator = Arc::clone(&self.coordinator.as_ref().unwrap().service);
         let id = coordinator.start_backup_task(task).await.unwrap().id;
         for key in keys {
             self.put(&[*key, key + 1]).await;
@@ -278,139 +186,40 @@ impl World {
         let snapshot = self.rig.catalog.snapshot();
         snapshot.resolve(DEFAULT_DATABASE, name).unwrap().id
     }
-
-    async fn apply(&mut self, op: &Op) {
-        match op {
-            Op::Put(keys) => self.put(keys).await,
-            Op::Delete(keys) => self.delete(keys).await,
-            Op::Truncate => {
-                let ts = self.rig.fleet.truncate(self.rig.collection.into()).await;
-                self.model.add(ts.unwrap(), Change::Truncate);
-            }
-            Op::Flush => self.rig.flush().await.unwrap(),
-            Op::Compact => self.rig.compact(Timestamp::ZERO).await.unwrap(),
-            Op::BuildIndexes => self.rig.build_indexes().await.unwrap(),
-            Op::Crash => {
-                self.stop_coordinator().await;
-                self.rig.crash().await;
-                self.start_coordinator().await;
-            }
-            Op::Backup { keys, own } => self.back_up(keys, *own).await,
-            Op::Prove(which) => {
-                let Some((backup, _)) = self.chosen(which) else {
-                    return;
-                };
-                let report = self.run(BackupTask::VerifyByRestore(backup)).await;
-                assert_eq!(report.damage, [""; 0]);
-            }
-            Op::RestoreCopy(which) => {
-                let Some((backup, rows)) = self.chosen(which) else {
-                    return;
-                };
-                let before = self.rig.collection;
-                let copy = self.restore(&backup, "copy").await;
-                self.rig.switch_to(copy);
-                assert_eq!(self.rig.strong().await.1, rows, "copy of {backup:?}");
-                self.rig.switch_to(before);
-                let name = CollectionName {
-                    database: DEFAULT_DATABASE.to_owned(),
-                    collection: "copy".to_owned(),
-                };
-                self.coordinator().drop_collection(&name).await.unwrap();
-            }
-            Op::RestoreInPlace(which) => {
-                let Some((backup, rows)) = self.chosen(which) else {
-                    return;
-                };
-                let restored = self.restore(&backup, "things").await;
-                let mut model = Model::default();
-                model.add(Timestamp(1), Change::Put(rows.into_iter().collect()));
-                let before = std::mem::replace(&mut self.model, model);
-                self.previous.push((self.rig.collection, before));
-                self.rig.switch_to(restored);
-            }
-            Op::Undo => {
-                let Some((previous, model)) = self.previous.pop() else {
-                    return;
-                };
-                let undo = BackupTask::Undo {
-                    database: DEFAULT_DATABASE.to_owned(),
-                    collection: "things".to_owned(),
-                };
-                self.run(undo).await;
-                assert_eq!(self.id_of("things"), previous);
-                self.rig.switch_to(previous);
-                self.model = model;
-            }
-            Op::DeleteBackup(which) => {
-                let Some((backup, _)) = self.chosen(which) else {
-                    return;
-                };
-                self.run(BackupTask::Delete(backup.clone())).await;
-                self.backups.retain(|(name, _)| *name != backup);
-            }
-        }
-    }
-
-    fn chosen(&self, which: &Index) -> Option<(BackupName, Rows)> {
-        (!self.backups.is_empty()).then(|| which.get(&self.backups).clone())
-    }
 }
 
-async fn run(settings: Settings, ops: &[Op]) {
+/// The simulator has no text keys, and does not know the exact timestamp of a backup.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_during_writes_has_the_rows_of_its_timestamp() {
+    let settings = Settings {
+        shards: 2,
+        partitions: 2,
+        text_keys: true,
+        ..Settings::default()
+    };
     let mut world = World::new(settings).await;
-    for (number, op) in (1..).zip(ops) {
-        world.apply(op).await;
-        let (ts, rows) = world.rig.strong().await;
-        assert_eq!(rows, world.model.at(ts), "step {number} {op:?}, at {ts}");
+    let keys: Vec<i64> = (0..12).collect();
+    for own in [true, false] {
+        world.put(&keys).await;
+        world.rig.flush().await.unwrap();
+        world.rig.build_indexes().await.unwrap();
+        world.delete(&[9, 10]).await;
+        world.back_up(&keys[..6], own).await;
+        let truncated = world.rig.fleet.truncate(world.rig.collection.into()).await;
+        world.model.add(truncated.unwrap(), Change::Truncate);
     }
-    for (backup, _) in world.backups.clone() {
-        let report = world.run(BackupTask::Verify(backup)).await;
+    world.stop_coordinator().await;
+    world.rig.crash().await;
+    world.start_coordinator().await;
+    for (backup, rows) in world.backups.clone() {
+        let restored = world.restore(&backup, "things").await;
+        world.rig.switch_to(restored);
+        assert_eq!(world.rig.strong().await.1, rows, "{backup:?}");
+        let report = world.run(BackupTask::VerifyByRestore(backup)).await;
         assert_eq!(report.damage, [""; 0]);
     }
     world.stop_coordinator().await;
     world.rig.stop().await;
-}
-
-fn histories(seed: u8, settings: &Settings) {
-    let config = Config {
-        cases: 12,
-        failure_persistence: None,
-        max_shrink_iters: 60,
-        ..Config::default()
-    };
-    let rng = TestRng::from_seed(RngAlgorithm::ChaCha, &[seed; 32]);
-    let mut runner = TestRunner::new_with_rng(config, rng);
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build()
-        .unwrap();
-    let result = runner.run(&vec(op(), 1..30), |ops| {
-        runtime.block_on(run(settings.clone(), &ops));
-        Ok(())
-    });
-    if let Err(error) = result {
-        panic!("{error}");
-    }
-}
-
-#[test]
-fn random_histories_with_backups_are_exact() {
-    histories(5, &Settings::default());
-}
-
-#[test]
-fn random_histories_with_backups_of_shards_and_partitions_are_exact() {
-    histories(
-        6,
-        &Settings {
-            shards: 2,
-            partitions: 2,
-            text_keys: true,
-            ..Settings::default()
-        },
-    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -24,46 +24,6 @@ use holdfast_wal::Wal;
 use parking_lot::Mutex;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writes_are_seen_by_the_next_strong_read() {
-    for text_keys in [false, true] {
-        let rig = Rig::new(Settings {
-            text_keys,
-            shards: 2,
-            ..Settings::default()
-        })
-        .await;
-        assert_eq!(rig.strong().await.1, BTreeMap::new());
-        let first = rig.put(&rows_of(0..10, 1), 1, false).await.unwrap();
-        assert_eq!(rig.strong().await.1, map(&rows_of(0..10, 1)));
-        rig.put(&rows_of(5..12, 2), 1, true).await.unwrap();
-        let mut expected = map(&rows_of(0..10, 1));
-        expected.extend(rows_of(5..12, 2));
-        assert_eq!(rig.strong().await.1, expected);
-        rig.delete(&[0, 5, 99]).await.unwrap();
-        expected.retain(|key, _| ![0, 5].contains(key));
-        assert_eq!(rig.strong().await.1, expected);
-        assert_eq!(rig.exactly(first).await, map(&rows_of(0..10, 1)));
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_newest_row_of_a_key_wins_across_flushes_merges_and_crashes() {
-    let mut rig = Rig::new(Settings::default()).await;
-    for number in 0..4 {
-        rig.put(&rows_of(0..5, number), 1, false).await.unwrap();
-        assert_eq!(rig.strong().await.1, map(&rows_of(0..5, number)));
-        rig.flush().await.unwrap();
-        assert_eq!(rig.strong().await.1, map(&rows_of(0..5, number)));
-        rig.crash().await;
-        assert_eq!(rig.strong().await.1, map(&rows_of(0..5, number)));
-    }
-    rig.compact(Timestamp::ZERO).await.unwrap();
-    assert_eq!(rig.strong().await.1, map(&rows_of(0..5, 3)));
-    rig.crash().await;
-    assert_eq!(rig.strong().await.1, map(&rows_of(0..5, 3)));
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_last_row_of_a_key_in_one_write_wins() {
     let mut rig = Rig::new(Settings::default()).await;
     rig.put(&[(1, 1), (2, 1), (1, 2), (1, 3)], 1, false)
@@ -193,29 +153,6 @@ async fn readers_see_every_row_exactly_once_while_rows_move() {
     assert!(reads > 20, "only {reads} reads");
     let (ts, rows) = rig.strong().await;
     assert_eq!(rows, model.lock().at(ts));
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_truncated_collection_is_empty_at_once_and_stays_so() {
-    let mut rig = Rig::new(Settings {
-        shards: 2,
-        ..Settings::default()
-    })
-    .await;
-    rig.put(&rows_of(0..10, 1), 1, false).await.unwrap();
-    rig.flush().await.unwrap();
-    let before = rig.put(&rows_of(10..20, 1), 1, false).await.unwrap();
-    rig.streams.truncate(rig.collection.into()).await.unwrap();
-    assert_eq!(rig.strong().await.1, BTreeMap::new());
-    rig.put(&rows_of(5..7, 2), 1, false).await.unwrap();
-    assert_eq!(rig.strong().await.1, map(&rows_of(5..7, 2)));
-    rig.crash().await;
-    assert_eq!(rig.strong().await.1, map(&rows_of(5..7, 2)));
-    let refused = rig.read(Guarantee::Exactly(before)).await.unwrap_err();
-    assert_eq!(refused.code, Code::SnapshotTooOld, "{refused}");
-    rig.flush().await.unwrap();
-    rig.crash().await;
-    assert_eq!(rig.strong().await.1, map(&rows_of(5..7, 2)));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

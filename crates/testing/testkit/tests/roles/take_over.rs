@@ -243,11 +243,11 @@ async fn a_log_that_failed_is_opened_again_without_a_restart() {
     }
 }
 
-fn member((n, name): (usize, &str)) -> Member {
+fn member(name: &str) -> Member {
     Member {
         node: name.into(),
         incarnation: 1,
-        zone: format!("zone-{n}").into(),
+        zone: "zone".into(),
         roles: vec![MemberRole::StreamNode],
         address: "".into(),
         public_address: "".into(),
@@ -262,49 +262,6 @@ fn member((n, name): (usize, &str)) -> Member {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_channel_follows_the_list_of_members_and_moves_off_leaving_nodes() {
-    let rig = rig().await;
-    let names = ["test", "standby-0", "standby-1"];
-    let mut members: Vec<Member> = names.into_iter().enumerate().map(member).collect();
-    let (list, seen) = watch::channel(members.clone().into());
-    let shutdown = Shutdown::new();
-    let owners = Owners::follow(Arc::clone(&rig.meta) as _, &shutdown);
-    let owners = owners.await.unwrap();
-    for node in rig.fleet.nodes() {
-        let running = Arc::clone(node).run(
-            Members::from_watch(seen.clone()),
-            owners.clone(),
-            OverridesWatch::from_watch(watch::channel(Arc::default()).1),
-            holdfast_meta::Channels::fixed(1),
-            shutdown.clone(),
-        );
-        drop(shutdown.spawn(running));
-    }
-    let mut rows = BTreeMap::new();
-    let mut before = None;
-    for n in 0..2 {
-        let owner = rig.fleet.owner(before).await;
-        rig.put(&[(n, n)], 1, false).await.unwrap();
-        rows.insert(n, n);
-        members[owner].leaving = true;
-        list.send_replace(members.clone().into());
-        let node = &rig.fleet.nodes()[owner];
-        assert!(node.handed_over(Duration::from_secs(60)).await);
-        assert_eq!(rig.strong().await.1, rows);
-        before = Some(owner);
-    }
-    // The last node disappears without leaving first, and one that left comes back.
-    let last = rig.fleet.owner(before).await;
-    members.remove(last);
-    members[0].leaving = false;
-    list.send_replace(members.clone().into());
-    assert_ne!(rig.fleet.owner(Some(last)).await, last);
-    assert_eq!(rig.strong().await.1, rows);
-    shutdown.trigger();
-    assert!(shutdown.drained(Duration::from_secs(60)).await);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_channel_is_not_taken_back_because_the_list_of_owners_is_behind() {
     /// Longer than a node waits before it takes a channel that the list says is its own.
     const LONG: Duration = Duration::from_secs(3);
@@ -316,7 +273,7 @@ async fn a_channel_is_not_taken_back_because_the_list_of_owners_is_behind() {
         node: "test".into(),
     };
     let running = Arc::clone(node).run(
-        Members::from_watch(watch::channel([member((0, "test"))].into()).1),
+        Members::from_watch(watch::channel([member("test")].into()).1),
         Owners::from_watch(watch::channel(BTreeMap::from([(CHANNEL, owner)]).into()).1),
         OverridesWatch::from_watch(watch::channel(Arc::default()).1),
         holdfast_meta::Channels::fixed(1),

@@ -17,23 +17,22 @@ use std::{
     time::Duration,
 };
 
-use holdfast_backup::testing::Folders;
-use holdfast_coordinator::{CoordinatorService, RecoveryOptions};
+use holdfast_coordinator::CoordinatorService;
 use holdfast_meta::{CollectionMeta, DEFAULT_DATABASE};
 use holdfast_node_api::{Coordinator, StreamNode, coordinator::CollectionName};
-use holdfast_runtime::{Clock, MemoryBudget, Shutdown};
+use holdfast_runtime::{Clock, MemoryBudget};
 use holdfast_storage::{archive::Archive, timeline::Timeline};
-use holdfast_testkit::{Change, Fleet, Model, Rig, Settings, rows, until};
+use holdfast_testkit::{Change, Model, Rig, Settings, rows, until};
 use holdfast_types::{
-    ChannelId, Code, CollectionId, Epoch, Failure, Timestamp,
+    ChannelId, Code, CollectionId, Failure, Timestamp,
     backup::{
         BackupJobRequest, BackupOutcome, BackupReport, BackupScope, BackupTask, Branch, RestoreAt,
     },
 };
-use holdfast_worker::WorkerService;
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 use self::clocks::{NodeClock, OffsetClock};
+use crate::coordinator::{Running, components};
 
 const THINGS: &str = "things";
 const BRANCH: &str = "branch";
@@ -64,7 +63,7 @@ struct World {
     rig: Rig,
     rng: StdRng,
     clock: Arc<OffsetClock>,
-    coordinator: Option<(Arc<CoordinatorService>, Shutdown)>,
+    coordinator: Option<Running>,
     /// The changes of each collection that has had the name `things`.
     lives: Vec<Life>,
     definitions: BTreeMap<Timestamp, Option<Named>>,
@@ -163,61 +162,24 @@ impl World {
     async fn start_coordinator(&mut self) {
         let skew = self.rng.random_range(-1..=1) * SKEW_MS;
         self.clock.skew_ms.store(skew, SeqCst);
-        let nodes = &*self.rig;
-        let store = Arc::clone(nodes.manifests.store());
-        let components = holdfast_worker::Components {
-            catalog: Arc::clone(&nodes.catalog),
-            store: Arc::clone(&store),
-            manifests: Arc::clone(&nodes.manifests),
-            clock: Arc::clone(&self.clock) as _,
-            pool: Arc::clone(&nodes.pool),
-            budget: Arc::clone(&nodes.budget),
-            epoch: Epoch(u64::MAX),
-        };
-        let worker = WorkerService::new(holdfast_worker::Options::default(), components);
-        let access = holdfast_access::Access::open(Arc::clone(&nodes.meta) as _).await;
-        let components = holdfast_coordinator::Components {
-            wal: Arc::clone(&nodes.wal) as _,
-            catalog: Arc::clone(&nodes.catalog),
-            manifests: Arc::clone(&nodes.manifests),
-            store,
-            streams: Arc::new(Fleet::new(nodes.fleet.nodes().to_vec(), self.channels())),
-            queries: Arc::clone(&nodes.queries) as _,
-            worker: Arc::new(worker),
-            clock: Arc::clone(&self.clock) as _,
-            // The budget is so small that a replay has to write segments before it ends.
-            budget: MemoryBudget::new(48 << 10),
-            graph_builder: Default::default(),
-            workers: Arc::new(|| 1),
-            channels: holdfast_meta::Channels::fixed(self.rig.settings.channels),
-            locations: Arc::new(Folders),
-            access: access.unwrap(),
-            release: "test".to_owned(),
-            recovery: RecoveryOptions {
-                window: Duration::from_millis(WINDOW_MS.unsigned_abs()),
-                ..Default::default()
-            },
-        };
+        let window = Duration::from_millis(WINDOW_MS.unsigned_abs());
+        let mut components = components(&self.rig, Arc::clone(&self.clock) as _, window).await;
+        // The budget is so small that a replay has to write segments before it ends.
+        components.budget = MemoryBudget::new(48 << 10);
         let options = holdfast_coordinator::Options {
             erase_after: Some(Duration::from_secs(10 * 365 * 24 * 3_600)),
             gc_grace: Duration::from_secs(1),
             ..holdfast_coordinator::Options::default()
         };
-        let opened = CoordinatorService::open(options, components).await;
-        let coordinator = opened.unwrap();
-        let shutdown = Shutdown::new();
-        drop(shutdown.spawn(Arc::clone(&coordinator).run(shutdown.clone())));
-        self.coordinator = Some((coordinator, shutdown));
+        self.coordinator = Some(Running::start(options, components).await);
     }
 
     async fn stop_coordinator(&mut self) {
-        let (_, shutdown) = self.coordinator.take().unwrap();
-        shutdown.trigger();
-        assert!(shutdown.drained(Duration::from_secs(20)).await);
+        self.coordinator.take().unwrap().stop().await;
     }
 
     fn coordinator(&self) -> &CoordinatorService {
-        &self.coordinator.as_ref().unwrap().0
+        &self.coordinator.as_ref().unwrap().service
     }
 
     /// Lets time pass for the coordinator, and for the timestamps of the channels.

@@ -8,7 +8,8 @@ use std::{
 
 use holdfast_backup::OwnBackups;
 use holdfast_meta::{FormatLevel, MetaStore, Txn, keys};
-use holdfast_node_api::QueryNode;
+use holdfast_node_api::{QueryNode, coordinator::CollectionName};
+use holdfast_runtime::Clock;
 use holdfast_storage::{
     Manifests, Store,
     gc::{Collector, Now, Pins, Policy},
@@ -16,6 +17,12 @@ use holdfast_storage::{
 };
 use holdfast_types::backup::{
     Branch, NewSnapshot, RestoreAt, RestoreRows, RestoreSnapshot, RestoredRows,
+};
+use proptest::{
+    collection::vec,
+    prelude::*,
+    sample::Index,
+    test_runner::{Config, RngAlgorithm, TestRng, TestRunner},
 };
 
 use super::*;
@@ -155,6 +162,12 @@ impl Family {
         (!all.is_empty()).then(|| *which.get(&all))
     }
 
+    /// One of the backups, with its rows.
+    fn backup(&self, which: &Index) -> Option<(BackupName, Rows)> {
+        let all = &self.world.backups;
+        (!all.is_empty()).then(|| which.get(all).clone())
+    }
+
     async fn drop_collection(&self, id: CollectionId) {
         let snapshot = self.world.rig.catalog.snapshot();
         let name = CollectionName {
@@ -255,9 +268,9 @@ impl Family {
         match step {
             Step::Put(keys) => self.world.put(keys).await,
             Step::Delete(keys) => self.world.delete(keys).await,
-            Step::Flush => self.world.apply(&Op::Flush).await,
-            Step::Compact => self.world.apply(&Op::Compact).await,
-            Step::BuildIndexes => self.world.apply(&Op::BuildIndexes).await,
+            Step::Flush => self.world.rig.flush().await.unwrap(),
+            Step::Compact => self.world.rig.compact(Timestamp::ZERO).await.unwrap(),
+            Step::BuildIndexes => self.world.rig.build_indexes().await.unwrap(),
             Step::Branch(at) => {
                 let at = at.as_ref().and_then(|at| self.moment(at));
                 let task = BackupTask::Branch(Branch {
@@ -311,7 +324,7 @@ impl Family {
                 self.world.backups.push((backup, rows));
             }
             Step::RestoreBackup(which) => {
-                let Some((backup, rows)) = self.world.chosen(which) else {
+                let Some((backup, rows)) = self.backup(which) else {
                     return;
                 };
                 let task = BackupTask::Restore(Restore {
@@ -325,7 +338,13 @@ impl Family {
                 });
                 self.add(task, rows).await;
             }
-            Step::DeleteBackup(which) => self.world.apply(&Op::DeleteBackup(*which)).await,
+            Step::DeleteBackup(which) => {
+                let Some((backup, _)) = self.backup(which) else {
+                    return;
+                };
+                self.world.run(BackupTask::Delete(backup.clone())).await;
+                self.world.backups.retain(|(name, _)| *name != backup);
+            }
             Step::Collect(fault) => self.collect(*fault).await,
         }
     }
