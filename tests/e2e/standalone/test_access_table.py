@@ -23,6 +23,7 @@ LOGINS = {who: f"{who}:{PASSWORD}" for who in ("reader", "stranger", "root")}
 OPEN = {
     "aliases/list",
     "collections/get_compaction_state",
+    "collections/get_prewarm_state",
     "collections/has",
     "collections/list",
     "common/run_analyzer",

@@ -71,6 +71,8 @@ calls! {
     DescribeIndex(DescribeIndexRequest) -> milvus::DescribeIndexResponse;
     DropIndex(DropIndexRequest) -> common::Status;
     LoadCollection(LoadCollectionRequest) -> common::Status;
+    Prewarm(PrewarmRequest) -> milvus::PrewarmResponse;
+    DescribePrewarmTask(DescribePrewarmTaskRequest) -> milvus::DescribePrewarmTaskResponse;
     ReleaseCollection(ReleaseCollectionRequest) -> common::Status;
     LoadPartitions(LoadPartitionsRequest) -> common::Status;
     ReleasePartitions(ReleasePartitionsRequest) -> common::Status;
@@ -125,6 +127,7 @@ answers! {
     DescribeDatabaseResponse,
     DescribeIndexResponse,
     DescribeNamespaceResponse,
+    DescribePrewarmTaskResponse,
     DescribeResourceGroupResponse,
     DropNamespaceResponse,
     FlushResponse,
@@ -148,6 +151,7 @@ answers! {
     ListResourceGroupsResponse,
     ManualCompactionResponse,
     MutationResult,
+    PrewarmResponse,
     QueryResults,
     RunAnalyzerResponse,
     SearchResults,

@@ -78,6 +78,8 @@ pub(crate) fn all() -> Vec<Route> {
         route("collections/refresh_load", collections::load::refresh, "Loads what was added to a loaded collection"),
         route("collections/release", collections::load::release, "Ends serving a collection"),
         route("collections/get_load_state", collections::load::state, "Says how far a collection is loaded"),
+        route("collections/prewarm", collections::load::prewarm, "Fetches a collection or a namespace in advance, for a limited time"),
+        route("collections/get_prewarm_state", collections::load::prewarm_state, "Says how far a prewarm has come"),
         route("collections/get_stats", collections::stats, "Returns the number of rows"),
         route("collections/flush", collections::flush, "Writes rows in memory as segments"),
         route("collections/compact", collections::compact, "Starts merging the segments of a collection"),

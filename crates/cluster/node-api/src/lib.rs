@@ -9,6 +9,7 @@
 //! | [`read`]        | the point in time of a read, and its parts on each node     |
 //! | [`replica`]     | reads that one replica answers without the stream-nodes     |
 //! | [`placement`]   | which query-node answers for which flushed segment          |
+//! | [`near_segments`] | which segments of a divided shard a search visits         |
 //! | [`stream_node`] | the owner of a channel: writes, fresh rows, flush           |
 //! | [`query_node`]  | the server of flushed segments                              |
 //! | [`worker`]      | index builds, compaction and imports                        |
@@ -24,6 +25,7 @@ pub mod clients;
 pub mod coordinator;
 #[cfg(feature = "testing")]
 pub mod fake;
+pub mod near_segments;
 pub mod placement;
 pub mod query_node;
 pub mod read;

@@ -11,7 +11,10 @@
 //! Mappings to Increase Hit Rates* (1998), with the weights of Schindelhauer and Schomaker (2005).
 //! Every release must compute the same order, because nodes of two releases share a request.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex, PoisonError},
+};
 
 use holdfast_types::{PinnedSegments, Pk, SegmentId};
 
@@ -241,6 +244,8 @@ pub struct Choice {
 pub struct SegmentFilter {
     /// The choices that must all select a segment.
     pub choices: Vec<Choice>,
+    /// Unless this set is empty, the filter selects no segment outside of it.
+    pub only: BTreeSet<SegmentId>,
 }
 
 impl SegmentFilter {
@@ -254,24 +259,29 @@ impl SegmentFilter {
     #[must_use]
     pub fn prepare(&self) -> PreparedFilter<'_> {
         let choices = self.choices.iter();
-        PreparedFilter(
-            choices
+        PreparedFilter {
+            choices: choices
                 .map(|choice| (choice.placement.of_node(&choice.chosen), choice.turn))
                 .collect(),
-        )
+            only: &self.only,
+        }
     }
 }
 
 /// A [`SegmentFilter`] with its segment-independent values precomputed.
 #[derive(Clone, Debug)]
-pub struct PreparedFilter<'a>(Vec<(NodePlacement<'a>, u32)>);
+pub struct PreparedFilter<'a> {
+    choices: Vec<(NodePlacement<'a>, u32)>,
+    only: &'a BTreeSet<SegmentId>,
+}
 
 impl PreparedFilter<'_> {
     /// See [`SegmentFilter::contains`].
     #[must_use]
     pub fn contains(&self, segment: SegmentId) -> bool {
-        let mut choices = self.0.iter();
-        choices.all(|(chosen, turn)| chosen.answers(segment, *turn))
+        let mut choices = self.choices.iter();
+        (self.only.is_empty() || self.only.contains(&segment))
+            && choices.all(|(chosen, turn)| chosen.answers(segment, *turn))
     }
 }
 
@@ -367,7 +377,10 @@ mod tests {
                         let again = vec![choice(&all, turn, "query-1"), choice(&rest, turn, node)];
                         [vec![first], again]
                     })
-                    .map(|choices| SegmentFilter { choices })
+                    .map(|choices| SegmentFilter {
+                        choices,
+                        ..SegmentFilter::default()
+                    })
                     .collect();
                 shares.retain(|segment_filter| segment_filter.contains(segment));
                 assert_eq!(shares.len(), 1, "{segment} at turn {turn}: {shares:?}");
@@ -476,6 +489,7 @@ mod tests {
         let none = placement(&[], 1);
         let segment_filter = SegmentFilter {
             choices: vec![choice(&none, 0, "query-0")],
+            ..SegmentFilter::default()
         };
         assert!(!segment_filter.contains(SegmentId(1)));
         assert!(SegmentFilter::default().contains(SegmentId(1)));

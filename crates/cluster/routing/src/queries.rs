@@ -1,7 +1,7 @@
 //! Routes reads of flushed rows to query-nodes.
 //!
 //! A request goes to the best replica ([`ranking`]), and there to the nodes that keep a segment which it
-//! needs ([`segment_lists`]).
+//! needs ([`segment_lists`], [`divided_shards`]).
 //! If a node fails, or answers later than usual, the next node that has the same segments open is
 //! asked as well; if there is none, another node opens them.
 
@@ -17,8 +17,10 @@ use holdfast_members::{Member, MemberRole, Members, available_query_nodes, place
 use holdfast_meta::Catalog;
 use holdfast_node_api::{
     NodeClients, QueryNode, Topology,
+    near_segments::SegmentRanking,
     placement::Placement,
     query_node::{DamagedObject, LoadProgress, LoadedSegment},
+    read::NodeSearch,
     replica::{ListSegmentsRequest, ReplicaHits, ReplicaInfo, ReplicaSearch, SegmentList},
 };
 use holdfast_runtime::Shutdown;
@@ -35,6 +37,7 @@ use self::{
     node_states::NodeStates,
 };
 
+mod divided_shards;
 mod division;
 mod fan_out;
 mod health;
@@ -500,6 +503,10 @@ impl QueryNode for QueryRouter {
     }
 
     async fn list_segments(&self, _: &ListSegmentsRequest) -> Result<SegmentList, Failure> {
+        Err(not_routed())
+    }
+
+    async fn rank_segments(&self, _: NodeSearch) -> Result<SegmentRanking, Failure> {
         Err(not_routed())
     }
 

@@ -10,7 +10,7 @@
 //! most one row for each that was replaced. The dead rows stay behind in retired segments.
 //!
 //! [`large`] merges the segments that are not small. [`mixed`] decides which partitions of a
-//! partition key are merged together. [`sectors`] places rows by their namespaces or vectors.
+//! partition key are merged together. [`sectors`] divides rows by partition, namespace or vector.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -334,10 +334,7 @@ fn pack(
 /// The bytes of each field with sparse vectors. A segment that lacks the output of a function gets
 /// it when it is rewritten.
 fn sparse_bytes(entry: &SegmentEntry, fields: &Fields) -> Vec<u64> {
-    let file = |role: FileRole| {
-        let mut files = entry.files.iter();
-        files.find(|f| f.role == role).map(|f| f.object.size)
-    };
+    let file = |role: FileRole| entry.file(role).map(|file| file.object.size);
     let bytes = |field: &FieldId| match file(FileRole::Vector(*field)) {
         Some(bytes) => bytes,
         None if fields.outputs.contains(field) => {

@@ -335,6 +335,7 @@ impl CoordinatorService {
                 manifest,
                 options,
                 limits,
+                key: &key,
                 vector_field: sectors::vector_field(meta).filter(|_| limits.placement.by_vector),
                 goal: goal.as_ref(),
                 rows_max: self.parts.budget.total() / BUDGET_PER_DIVIDED_ROW,
@@ -344,8 +345,9 @@ impl CoordinatorService {
                         .unix_ms_ago(options.scheduling_interval.saturating_mul(CALM_INTERVALS)),
                 ),
             };
-            jobs.extend(planner.plan(&mut busy));
-            let mut planned = mixed::plan(manifest, options, limits, &key, &busy);
+            let mut planned = planner.plan(&mut busy);
+            // Division by namespace or by vector must keep pace with a load, so it waits for no index.
+            jobs.extend(planned.extract_if(.., |job| job.division.is_some()));
             if let Some(goal) = &goal {
                 planned.extend(large::plan(manifest, options, mode, limits, goal, &busy));
             }
@@ -360,7 +362,7 @@ impl CoordinatorService {
                 jobs.extend(planned);
             } else if manifest.active_segments().count() >= LONG_MANIFEST_SEGMENTS {
                 busy.extend(unindexed);
-                jobs.extend(mixed::plan(manifest, options, limits, &key, &busy));
+                jobs.extend(planner.plan(&mut busy));
                 if let Some(goal) = &goal {
                     jobs.extend(large::plan(
                         manifest,

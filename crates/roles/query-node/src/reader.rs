@@ -58,21 +58,9 @@ impl QueryNodeService {
 #[async_trait]
 impl Reader for QueryNodeService {
     async fn search(&self, search: NodeSearch) -> Result<HitLists, Failure> {
-        let NodeSearch {
-            view,
-            segment_filter: share,
-            spec,
-        } = search;
-
-        let mut reading = self
-            .0
-            .read(&view, &share, spec.at, Some(spec.field))
-            .await?;
-        reading
-            .narrow(&KeyScope::of_search(&spec, &reading.meta().schema))
-            .await?;
-        let hits = self.0.search(reading, &spec).await?;
-        if let Some(shard) = self.0.first_shard(view.collection) {
+        let reading = self.0.read_for(&search).await?;
+        let hits = self.0.search(reading, &search.spec).await?;
+        if let Some(shard) = self.0.first_shard(search.view.collection) {
             shard
                 .searches
                 .lock()

@@ -1,13 +1,13 @@
 //! The segments of one read, which come in batches if they do not all fit into the cache.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use futures::future::try_join_all;
 use holdfast_meta::CollectionMeta;
 use holdfast_scan::KeyScope;
 use holdfast_segment::SealedSegment;
 use holdfast_storage::SegmentEntry;
-use holdfast_types::{Failure, FieldId, Namespace, Pk, Timestamp};
+use holdfast_types::{Failure, FieldId, Namespace, Pk, SegmentId, Timestamp};
 
 use crate::{
     node::Node,
@@ -31,9 +31,6 @@ pub(crate) struct Part {
 
 /// At most this many lookups in Bloom filters are made while a shard is locked.
 const BLOOM_LOOKUPS_MAX: usize = 16_384;
-
-/// A segment of a read: the position of its part, and its position in that part's view.
-pub(crate) type Place = (usize, usize);
 
 /// What a read needs of each of its segments.
 #[derive(Clone)]
@@ -125,28 +122,26 @@ impl Reading {
     }
 
     /// The segments that were not returned yet.
-    pub(crate) fn segments(&self) -> impl Iterator<Item = (Place, &SegmentEntry, &Outline)> {
-        self.parts
-            .iter()
-            .enumerate()
-            .flat_map(|(number, Part { view, left, .. })| {
-                left.iter()
-                    .map(move |&at| ((number, at), &view.entries()[at], &*view.outlines[at]))
-            })
+    pub(crate) fn segments(&self) -> impl Iterator<Item = (&SegmentEntry, &Outline)> {
+        self.parts.iter().flat_map(|Part { view, left, .. }| {
+            left.iter()
+                .map(move |&at| (&view.entries()[at], &*view.outlines[at]))
+        })
     }
 
     /// A read of only these of the segments.
-    pub(crate) fn only(&self, places: &[Place]) -> Self {
-        let empty = |part: &Part| Part {
-            shard: Arc::clone(&part.shard),
-            view: Arc::clone(&part.view),
-            left: Vec::new(),
-            truncated: part.truncated,
+    pub(crate) fn only(&self, ids: &BTreeSet<SegmentId>) -> Self {
+        let narrowed = |part: &Part| {
+            let mut left = part.left.clone();
+            left.retain(|at| ids.contains(&part.view.entries()[*at].id));
+            Part {
+                shard: Arc::clone(&part.shard),
+                view: Arc::clone(&part.view),
+                left,
+                truncated: part.truncated,
+            }
         };
-        let mut parts: Vec<Part> = self.parts.iter().map(empty).collect();
-        for &(part, at) in places {
-            parts[part].left.push(at);
-        }
+        let parts = self.parts.iter().map(narrowed).collect();
         Self::new(Arc::clone(&self.node), self.needs.clone(), parts)
     }
 

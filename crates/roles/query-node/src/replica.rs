@@ -8,7 +8,7 @@ use holdfast_node_api::{
     replica::{ListSegmentsRequest, ListedSegment, ReplicaHits, ReplicaSearch, SegmentList},
 };
 use holdfast_segment::merge_hit_lists;
-use holdfast_types::{Code, CollectionId, Failure, ManifestVersion, Namespace};
+use holdfast_types::{Code, CollectionId, Failure, FileRole, ManifestVersion, Namespace};
 
 use crate::{QueryNodeService, node::Node};
 
@@ -114,6 +114,7 @@ impl Node {
                 id: entry.id.0,
                 partition: (!entry.is_mixed()).then_some(entry.partition.0),
                 namespace_hashes,
+                has_centroids: entry.file(FileRole::Centroids).is_some(),
             });
         }
         Ok(SegmentList {

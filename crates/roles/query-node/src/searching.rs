@@ -1,29 +1,66 @@
 //! Searches the segments of a read: all of them, or the near ones if they were placed by their vectors.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
+use async_trait::async_trait;
 use futures::{StreamExt, TryStreamExt, stream};
-use holdfast_node_api::read::HitLists;
-use holdfast_scan::NearSegments;
-use holdfast_segment::{SearchSpec, SegmentCentroids, merge_hit_lists, merge_hits};
+use holdfast_index::Centroids;
+use holdfast_node_api::{
+    near_segments::{self, SegmentRanking},
+    read::{HitLists, NodeSearch},
+};
+use holdfast_scan::KeyScope;
+use holdfast_segment::{SearchSpec, merge_hit_lists};
 use holdfast_types::{Failure, FileRole, SegmentId};
 use metrics::counter;
 
-use crate::{
-    loader::AT_ONCE_BY_RANGES,
-    node::Node,
-    reader::later,
-    reading::{Place, Reading},
-};
+use crate::{loader::AT_ONCE_BY_RANGES, node::Node, reader::later, reading::Reading};
 
-/// A segment that was placed by the vectors that a search compares.
-struct Placed<'a> {
-    place: Place,
-    id: SegmentId,
-    centroids: &'a SegmentCentroids,
+/// The segments of a search that this node both ranks and visits.
+struct OwnSegments<'a> {
+    node: &'a Arc<Node>,
+    reading: Reading,
+}
+
+#[async_trait]
+impl near_segments::Segments for OwnSegments<'_> {
+    fn queries_at_once(&self) -> usize {
+        1
+    }
+
+    async fn rank(&self, spec: Arc<SearchSpec>) -> Result<SegmentRanking, Failure> {
+        self.node.rank(&self.reading, &spec).await
+    }
+
+    async fn visit(
+        &self,
+        ids: BTreeSet<SegmentId>,
+        spec: Arc<SearchSpec>,
+    ) -> Result<HitLists, Failure> {
+        self.node.search_all(self.reading.only(&ids), &spec).await
+    }
 }
 
 impl Node {
+    /// The segments that may have hits of a search.
+    pub(crate) async fn read_for(
+        self: &Arc<Self>,
+        search: &NodeSearch,
+    ) -> Result<Reading, Failure> {
+        let NodeSearch {
+            view,
+            segment_filter,
+            spec,
+        } = search;
+        let mut reading = self
+            .read(view, segment_filter, spec.at, Some(spec.field))
+            .await?;
+        reading
+            .narrow(&KeyScope::of_search(spec, &reading.meta().schema))
+            .await?;
+        Ok(reading)
+    }
+
     /// The best hits of each query vector in the segments of a read.
     pub(crate) async fn search(
         self: &Arc<Self>,
@@ -32,9 +69,13 @@ impl Node {
     ) -> Result<HitLists, Failure> {
         let has_placed = reading
             .segments()
-            .any(|(_, entry, _)| entry.file(FileRole::Centroids).is_some());
-        if has_placed && NearSegments::applies_to(spec) && reading.meta().divides_by_vector() {
-            Box::pin(self.search_near(&reading, spec)).await
+            .any(|(entry, _)| entry.file(FileRole::Centroids).is_some());
+        if has_placed && near_segments::applies_to(spec) && reading.meta().divides_by_vector() {
+            let segments = OwnSegments {
+                node: self,
+                reading,
+            };
+            Box::pin(near_segments::search(&segments, spec)).await
         } else {
             self.search_all(reading, spec).await
         }
@@ -62,63 +103,42 @@ impl Node {
         Ok(merge_hit_lists(found, spec))
     }
 
-    /// Searches the segments that are not placed, and then the near ones of each query vector.
-    async fn search_near(
-        self: &Arc<Self>,
+    /// Ranks the segments of a read by their nearest centroid to the only query vector of `spec`.
+    pub(crate) async fn rank(
+        &self,
         reading: &Reading,
         spec: &SearchSpec,
-    ) -> Result<HitLists, Failure> {
+    ) -> Result<SegmentRanking, Failure> {
+        let [query] = &spec.queries[..] else {
+            return Err(Failure::invalid(
+                "segments are ranked for one query vector at a time",
+            ));
+        };
         self.load_centroids(reading).await?;
         let mut placed = Vec::new();
+        let mut sets = Vec::new();
         let mut others = Vec::new();
-        for (place, entry, outline) in reading.segments() {
+        for (entry, outline) in reading.segments() {
             match outline.centroids() {
-                Some(centroids)
-                    if centroids.field == spec.field && centroids.metric == spec.metric =>
-                {
-                    placed.push(Placed {
-                        place,
-                        id: entry.id,
-                        centroids,
-                    });
+                Some(file) if file.field == spec.field && file.metric == spec.metric => {
+                    placed.push(entry.id.0);
+                    sets.push(&file.centroids);
                 }
-                _ => others.push(place),
+                _ => others.push(entry.id.0),
             }
         }
-        let within = Arc::new(if placed.is_empty() {
-            spec.clone()
-        } else {
-            NearSegments::search_within(spec)
-        });
-        let mut lists = self.search_all(reading.only(&others), &within).await?;
-        for (query, hits) in spec.queries.iter().zip(&mut lists) {
-            let alone = Arc::new(SearchSpec {
-                queries: [query.clone()].into(),
-                ..SearchSpec::clone(&within)
-            });
-            let mut near =
-                NearSegments::new(spec, query, placed.iter().map(|it| (it.id, it.centroids)));
-            loop {
-                let round: Vec<Place> = near
-                    .next_round(hits)
-                    .into_iter()
-                    .map(|at| placed[at].place)
-                    .collect();
-                if round.is_empty() {
-                    break;
-                }
-                let mut found = self.search_all(reading.only(&round), &alone).await?;
-                found.push(std::mem::take(hits));
-                *hits = merge_hits(found, alone.top_k, None);
-            }
-            hits.truncate(spec.top_k);
-        }
-        Ok(lists)
+        let distances = Centroids::distances(&sets, query, spec.metric);
+        let mut ranked: Vec<(f32, i64)> = distances.into_iter().zip(placed).collect();
+        ranked.sort_unstable_by(|a, b| a.0.total_cmp(&b.0));
+        Ok(SegmentRanking {
+            placed: ranked.into_iter().map(|(_, id)| id).collect(),
+            others,
+        })
     }
 
     async fn load_centroids(&self, reading: &Reading) -> Result<(), Failure> {
         let mut loads = Vec::new();
-        for (_, entry, outline) in reading.segments() {
+        for (entry, outline) in reading.segments() {
             if outline.centroids().is_none() && entry.file(FileRole::Centroids).is_some() {
                 loads.push(Box::pin(
                     outline.load_centroids(&self.components.store, entry),

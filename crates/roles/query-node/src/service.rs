@@ -6,7 +6,9 @@ use async_trait::async_trait;
 use holdfast_meta::Catalog;
 use holdfast_node_api::{
     QueryNode, Topology,
+    near_segments::SegmentRanking,
     query_node::{DamagedObject, LoadProgress, LoadedSegment},
+    read::NodeSearch,
     replica::{ListSegmentsRequest, ReplicaHits, ReplicaInfo, ReplicaSearch, SegmentList},
 };
 use holdfast_runtime::{Clock, CpuPool, MemoryBudget, Shutdown};
@@ -255,6 +257,11 @@ impl QueryNode for QueryNodeService {
 
     async fn list_segments(&self, request: &ListSegmentsRequest) -> Result<SegmentList, Failure> {
         self.0.list_segments(request).await
+    }
+
+    async fn rank_segments(&self, search: NodeSearch) -> Result<SegmentRanking, Failure> {
+        let reading = self.0.read_for(&search).await?;
+        self.0.rank(&reading, &search.spec).await
     }
 
     async fn search_replica(&self, request: ReplicaSearch) -> Result<ReplicaHits, Failure> {

@@ -185,7 +185,10 @@ impl View {
         let entries = self.entries();
         let is_wanted = |place: &usize| entries[*place].has_any_of(partitions);
         if share.choices.is_empty() {
-            return (0..entries.len()).filter(is_wanted).collect();
+            // Named segments differ with each search, so their selection is not cached.
+            let named = share.prepare();
+            let places = (0..entries.len()).filter(|place| named.contains(entries[*place].id));
+            return places.filter(is_wanted).collect();
         }
         let places = self.selections.of(share, entries.iter().map(|e| e.id));
         places.iter().copied().filter(is_wanted).collect()

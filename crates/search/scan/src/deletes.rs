@@ -68,9 +68,8 @@ async fn verified_file(
     entry: &SegmentEntry,
     role: FileRole,
 ) -> Result<SegmentFile, Failure> {
-    let found = entry.files.iter().find(|file| file.role == role);
     let missing = || Failure::internal(format!("segment {} has no file {role}", entry.id));
-    let object = &found.ok_or_else(missing)?.object;
+    let object = &entry.file(role).ok_or_else(missing)?.object;
     let bytes = map_any_size(store, object, Readers::Trusting).await?;
     let checked = object.clone();
     let mapped = bytes.clone();

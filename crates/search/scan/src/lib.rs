@@ -9,7 +9,7 @@
 //! | [`best_hits`]  | the best hits so far                                                       |
 //! | [`fan_out`]    | runs reads over many segments, and merges their results                    |
 //! | [`search`](mod@search) | searches many segments, with one exact comparison for the sealed ones |
-//! | [`near_segments`] | which segments a search visits, if they were placed by their vectors    |
+//! | [`centroids`]  | reads the centroids of a segment                                           |
 //! | [`namespace`]  | narrows sealed segments to the rows of one namespace                       |
 //! | [`key_scope`]  | rules segments out by the range of their keys                              |
 //! | [`query`]      | finds the rows of all segments that a query returns, then reads their fields |
@@ -21,13 +21,13 @@
 //! | [`segment_size`] | how large a segment may be within the memory budget                      |
 
 mod best_hits;
+mod centroids;
 mod deletes;
 mod fan_out;
 mod index_kind;
 mod key_scope;
 mod memory;
 mod namespace;
-mod near_segments;
 mod open;
 mod query;
 mod ranges;
@@ -36,6 +36,7 @@ mod search;
 mod segment_size;
 mod summarize;
 
+pub use centroids::read_centroids;
 pub use deletes::DeletesAt;
 pub use fan_out::{count, fetch, term_statistics};
 pub use holdfast_index::{Cancel, GraphBuilder};
@@ -43,7 +44,6 @@ pub use holdfast_segment::CancelOnDrop;
 pub use index_kind::{build_of_file, index_build, index_label};
 pub use key_scope::KeyScope;
 pub use namespace::{in_namespace, prewarm_namespace};
-pub use near_segments::{NearSegments, read_centroids};
 pub use open::{
     IndexFiles, MappedObjects, apply_delete_logs, check_intact, damaged_file, index_files,
     map_any_size, open_any_size, open_segment, uncached_after,

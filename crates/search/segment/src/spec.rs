@@ -78,6 +78,8 @@ pub struct SearchParams {
     pub drop_ratio_search: f32,
     /// Whether to compare all rows, even if there is an index.
     pub exact: bool,
+    /// Whether even the distant segments of a divided shard are searched.
+    pub visits_all: bool,
     /// Sparse: how rows are scored. For the metric BM25, with the average length of the texts; the
     /// values of a query are then the weights of its terms.
     pub scoring: SparseScoring,

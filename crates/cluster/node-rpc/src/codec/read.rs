@@ -294,12 +294,15 @@ impl WireMessage for SegmentFilter {
     fn into_wire(self) -> Result<pb::SegmentFilter, Failure> {
         Ok(pb::SegmentFilter {
             choices: list_to_wire(self.choices)?,
+            only: self.only.iter().map(|id| id.0).collect(),
         })
     }
 
-    fn from_wire(pb::SegmentFilter { choices }: pb::SegmentFilter) -> Result<Self, Malformed> {
+    fn from_wire(wire: pb::SegmentFilter) -> Result<Self, Malformed> {
+        let pb::SegmentFilter { choices, only } = wire;
         Ok(Self {
             choices: list("choices", choices)?,
+            only: only.into_iter().map(SegmentId).collect(),
         })
     }
 }
@@ -411,6 +414,7 @@ fn search_to_wire(spec: &SearchSpec) -> Result<pb::SearchSpec, Failure> {
                 recall,
                 drop_ratio_search,
                 exact,
+                visits_all,
                 scoring,
                 minhash,
                 max_sim,
@@ -433,6 +437,7 @@ fn search_to_wire(spec: &SearchSpec) -> Result<pb::SearchSpec, Failure> {
         recall: *recall,
         drop_ratio_search: *drop_ratio_search,
         exact: *exact,
+        visits_all: *visits_all,
         ann_ratio: max_sim.ann_ratio,
         candidates: max_sim.candidates.map(|n| n as u64),
         minhash: minhash.map(|m| pb::MinHash {
@@ -472,6 +477,7 @@ fn search_from_wire(wire: pb::SearchSpec) -> Result<SearchSpec, Malformed> {
         recall,
         drop_ratio_search,
         exact,
+        visits_all,
         from,
         to,
         filter,
@@ -513,6 +519,7 @@ fn search_from_wire(wire: pb::SearchSpec) -> Result<SearchSpec, Malformed> {
             recall,
             drop_ratio_search,
             exact,
+            visits_all,
             max_sim: MaxSimParams {
                 ann_ratio,
                 candidates: candidates.map(|n| size("candidates", n)).transpose()?,

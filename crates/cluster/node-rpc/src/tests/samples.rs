@@ -100,6 +100,7 @@ fn segment_filter() -> SegmentFilter {
     };
     SegmentFilter {
         choices: vec![choice],
+        ..SegmentFilter::default()
     }
 }
 

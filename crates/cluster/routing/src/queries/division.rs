@@ -94,7 +94,13 @@ impl Division {
             if self.placement.candidates.len() > 1 {
                 choices.push(self.choice(&candidate.node));
             }
-            (Arc::clone(&candidate.node), SegmentFilter { choices })
+            (
+                Arc::clone(&candidate.node),
+                SegmentFilter {
+                    choices,
+                    ..SegmentFilter::default()
+                },
+            )
         };
         if let Some(assigned) = self.assigned() {
             let mut counts = vec![0; self.placement.candidates.len()];

@@ -37,18 +37,18 @@ use crate::retry::Retries;
 
 /// The kind of a request.
 #[derive(Clone, Copy)]
-enum Request<'r> {
+pub(super) enum Request<'r> {
     Search,
-    /// A read of a view that is neither a search nor a fetch.
+    /// A read of a view that is no search.
     Scan,
-    /// A fetch of rows from these segments.
-    Fetch(&'r [SegmentId]),
+    /// A read of only these segments. Without any, it goes to one node.
+    Of(&'r [SegmentId]),
 }
 
 impl RouterState {
     /// Asks for every segment exactly once, from whichever nodes answer. If none does, retries for
     /// a while. `call` returns `None` if there is nothing to ask a node for.
-    async fn ask<T: Send>(
+    pub(super) async fn ask<T: Send>(
         self: &Arc<Self>,
         view: &ReadView,
         request: Request<'_>,
@@ -91,7 +91,7 @@ impl RouterState {
         let mut turn = self.turn.fetch_add(1, Ordering::Relaxed);
         let mut needed = match request {
             _ if is_on_every_node(&placement) => Some(Vec::new()),
-            Request::Fetch(segments) => (segments.len() <= SEGMENTS_MAX).then(|| segments.to_vec()),
+            Request::Of(segments) => (segments.len() <= SEGMENTS_MAX).then(|| segments.to_vec()),
             Request::Search | Request::Scan => self.segments_of(view, &nodes),
         };
         if let Some(needed) = &mut needed {
@@ -103,7 +103,7 @@ impl RouterState {
             }
             let rotation = match request {
                 Request::Search => self.searches.fetch_add(1, Ordering::Relaxed),
-                Request::Scan | Request::Fetch(_) => scramble(turn),
+                Request::Scan | Request::Of(_) => scramble(turn),
             };
             self.put_best_first(&mut placement, needed, &nodes, rotation);
             turn = 0;
@@ -179,6 +179,9 @@ impl QueryRouter {
         request: &ReplicaSearch,
         lacks_fresh: impl Fn(&str) -> bool + Send + Sync,
     ) -> Result<(ReplicaHits, Option<Arc<str>>), Failure> {
+        if self.chooses_segments(&request.search) {
+            return Ok((only_hits(self.search_near(&request.search).await?), None));
+        }
         let NodeSearch { view, spec, .. } = &request.search;
         let found = self
             .0
@@ -226,6 +229,9 @@ fn only_hits(hits: HitLists) -> ReplicaHits {
 #[async_trait]
 impl Reader for QueryRouter {
     async fn search(&self, search: NodeSearch) -> Result<HitLists, Failure> {
+        if self.chooses_segments(&search) {
+            return self.search_near(&search).await;
+        }
         let found = self
             .0
             .ask(&search.view, Request::Search, |node, _, segment_filter| {
@@ -305,7 +311,7 @@ impl Reader for QueryRouter {
         let segments: Vec<SegmentId> = places.keys().copied().collect();
         let parts = self.0.ask(
             &fetch.view,
-            Request::Fetch(&segments),
+            Request::Of(&segments),
             |node, _, segment_filter| {
                 let selected = segment_filter.prepare();
                 let mine = places.iter().filter(|(id, _)| selected.contains(**id));

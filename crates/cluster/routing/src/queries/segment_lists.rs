@@ -12,7 +12,7 @@ use std::{
 use holdfast_members::Member;
 use holdfast_node_api::{
     read::{ReadView, ShardView},
-    replica::{ListSegmentsRequest, SegmentList},
+    replica::{ListSegmentsRequest, ListedSegment, SegmentList},
 };
 use holdfast_types::{CollectionId, ManifestVersion, Namespace, PartitionId, SegmentId};
 use tokio::time::{Instant, timeout};
@@ -49,29 +49,41 @@ impl RouterState {
             .map(|shard| self.list(view.collection, shard, nodes));
         // Collect first, so that all missing lists are requested at once.
         let lists: Vec<_> = lists.collect();
-        let mut partitions = view.partitions.as_deref().map(<[_]>::to_vec);
-        if let Some(partitions) = &mut partitions {
-            partitions.sort_unstable();
-        }
-        let namespace = view.namespace.as_ref().map(Namespace::stable_hash);
+        let is_read = concerns(view);
         let mut needed = Vec::new();
         for list in lists {
             let list = list.filter(|list| list.is_complete)?;
-            let read = list.segments.iter().filter(|segment| {
-                if let (Some(hash), &[first, last]) = (namespace, &segment.namespace_hashes[..])
-                    && !(first..=last).contains(&hash)
-                {
-                    return false;
-                }
-                let both = partitions.as_ref().zip(segment.partition);
-                both.is_none_or(|(read, own)| read.binary_search(&PartitionId(own)).is_ok())
-            });
+            let read = list.segments.iter().filter(|segment| is_read(segment));
             needed.extend(
                 read.take(SEGMENTS_MAX + 1)
                     .map(|segment| SegmentId(segment.id)),
             );
         }
         (needed.len() <= SEGMENTS_MAX).then_some(needed)
+    }
+
+    /// Whether a read probably has segments that were placed by their vectors. The list of any version
+    /// is good enough for this guess, on which no answer depends.
+    pub(super) fn may_have_centroids(&self, view: &ReadView) -> bool {
+        let lists: Vec<_> = self.with_states(view.collection, |states, _| {
+            let known = |part: &ShardView| states.lists.0.get(&part.shard)?.known.clone();
+            view.shards.iter().filter_map(known).collect()
+        });
+        let is_read = concerns(view);
+        lists.iter().any(|(_, list)| {
+            !list.is_complete
+                || list
+                    .segments
+                    .iter()
+                    .any(|it| it.has_centroids && is_read(it))
+        })
+    }
+
+    /// Requests the lists of a view's versions, unless they are known.
+    pub(super) fn refresh_lists(self: &Arc<Self>, view: &ReadView, nodes: &[Member]) {
+        for shard in view.shards.iter() {
+            self.list(view.collection, shard, nodes);
+        }
     }
 
     /// Returns a shard's cached segment list. On a miss, returns `None` and requests the list for
@@ -111,5 +123,23 @@ impl RouterState {
             }));
         }
         known.map(|(_, list)| list)
+    }
+}
+
+/// Returns the test of whether a segment may have rows of a view's namespace and partitions.
+fn concerns(view: &ReadView) -> impl Fn(&ListedSegment) -> bool {
+    let mut partitions = view.partitions.as_deref().map(<[_]>::to_vec);
+    if let Some(partitions) = &mut partitions {
+        partitions.sort_unstable();
+    }
+    let namespace = view.namespace.as_ref().map(Namespace::stable_hash);
+    move |segment: &ListedSegment| {
+        if let (Some(hash), &[first, last]) = (namespace, &segment.namespace_hashes[..])
+            && !(first..=last).contains(&hash)
+        {
+            return false;
+        }
+        let both = partitions.as_ref().zip(segment.partition);
+        both.is_none_or(|(read, own)| read.binary_search(&PartitionId(own)).is_ok())
     }
 }

@@ -108,6 +108,7 @@ impl fake::QueryNode for Node {
             ],
             id,
             partition: Some(id),
+            has_centroids: false,
         });
         Ok(SegmentList {
             segments: segments.collect(),

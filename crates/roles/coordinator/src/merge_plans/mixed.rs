@@ -1,4 +1,4 @@
-//! Plans for mixed segments, which have rows of several partitions of a partition key.
+//! The ranges of mixed segments, which have rows of several partitions of a partition key.
 //!
 //! A range of partitions **stands alone** once its rows in the shard would fill a segment. A small
 //! segment is merged with the others of the narrowest such range that has its partitions. Full mixed
@@ -9,15 +9,12 @@
 //! Whether a range stands alone does not depend on which segments have its rows. So rows that have
 //! moved into it stay there.
 
-use std::collections::{BTreeMap, HashSet};
-
 use holdfast_meta::{
     CollectionMeta,
     partition_key::{narrowest, quarters},
 };
-use holdfast_node_api::worker::CompactionJob;
 use holdfast_storage::{Manifest, SegmentEntry};
-use holdfast_types::{PartitionId, SegmentId};
+use holdfast_types::{PartitionId, Sector};
 
 use super::{Limits, fraction, large};
 use crate::Options;
@@ -80,6 +77,23 @@ impl<'a> Ranges<'a> {
         .unwrap_or(span)
     }
 
+    /// The sector that stands for the range of a mixed segment. `None` if no quarter with rows of the
+    /// segment stands alone, because the parts of a division would just be merged again.
+    pub(super) fn sector_to_divide(&self, entry: &SegmentEntry) -> Option<Sector> {
+        let own = narrowest(&self.key.partitions, entry.partition_span(), |_| true);
+        let mut sector = Sector::ROOT;
+        let mut range = &self.key.partitions[..];
+        while range.len() > own.len() {
+            let mut parts = quarters(range).enumerate();
+            let (which, part) = parts.find(|(_, part)| part.last() >= own.last())?;
+            sector = sector.child(which);
+            range = part;
+        }
+        quarters(own)
+            .any(|part| self.stands_alone(part) && entry.has_any_of(part))
+            .then_some(sector)
+    }
+
     fn stands_alone(&self, range: &[PartitionId]) -> bool {
         if !self.key.mixes {
             return true;
@@ -91,64 +105,6 @@ impl<'a> Ranges<'a> {
 
 fn ends(range: &[PartitionId]) -> Option<(PartitionId, PartitionId)> {
     Some((*range.first()?, *range.last()?))
-}
-
-/// Plans the merges that divide full mixed segments of one shard, the oldest first. Leaves out the
-/// segments in `busy`.
-pub(crate) fn plan(
-    manifest: &Manifest,
-    options: &Options,
-    limits: Limits,
-    key: &Key,
-    busy: &HashSet<SegmentId>,
-) -> Vec<CompactionJob> {
-    let is_due = |s: &&SegmentEntry| {
-        s.is_mixed() && large::is_full(s, options, limits) && !busy.contains(&s.id)
-    };
-    let full: Vec<_> = manifest.segments.iter().filter(is_due).collect();
-    if full.len() < options.small_segments_min {
-        return Vec::new();
-    }
-    let ranges = Ranges::new(manifest, options, limits, key);
-    let mut groups: BTreeMap<_, Vec<&SegmentEntry>> = BTreeMap::new();
-    for entry in full {
-        let range = narrowest(&key.partitions, entry.partition_span(), |_| true);
-        // Otherwise the resulting parts would just be merged again.
-        if quarters(range).any(|part| ranges.stands_alone(part) && entry.has_any_of(part)) {
-            groups.entry(ends(range)).or_default().push(entry);
-        }
-    }
-    let mut jobs = Vec::new();
-    for group in groups.into_values() {
-        let Some(group) = group.get(..options.small_segments_min) else {
-            continue;
-        };
-        let mut sources = Vec::new();
-        let mut bytes = 0u64;
-        let mut rows = 0u64;
-        for entry in group {
-            if !sources.is_empty()
-                && bytes.saturating_add(entry.bytes) > options.large_segment_bytes
-            {
-                break;
-            }
-            sources.push(entry.id);
-            bytes = bytes.saturating_add(entry.bytes);
-            rows += entry.rows;
-        }
-        // One quarter may have most of the rows, and its indexes must fit into memory.
-        let size = fraction(bytes, limits.size_max.bytes).max(fraction(rows, limits.size_max.rows));
-        jobs.push(CompactionJob {
-            shard: manifest.shard,
-            sources,
-            drop_deleted_before: limits.drop_deleted_before,
-            expired_before: limits.expired_before,
-            parts: (size.ceil() as u32).max(2),
-            retires_sources: limits.is_churning,
-            division: None,
-        });
-    }
-    jobs
 }
 
 #[cfg(test)]

@@ -1,12 +1,16 @@
-//! Plans the merges that bring together the rows of a namespace, or rows with similar vectors.
+//! Plans the merges that bring together the rows of a partition of a partition key, the rows of a
+//! namespace, or rows with similar vectors.
 //!
-//! Both use a tree of [`Sector`]s. New segments are in the root. When a sector has gathered
+//! All use a tree of [`Sector`]s. New segments are in the root. When a sector has gathered
 //! [`CAPACITY`] segments, a merge passes their rows on to its children. When the shard is **calm**,
 //! which means that no bulk load is going on, smaller amounts are passed on too, and the runs within
 //! each leaf are merged. So a loaded row is written once for each level of the tree, and once more in
 //! its leaf. `docs/internals/large-shards.md` has the reasons.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::{
+    cell::LazyCell,
+    collections::{BTreeMap, BTreeSet, HashSet},
+};
 
 use holdfast_meta::{CollectionMeta, IndexKind};
 use holdfast_node_api::worker::{CompactionJob, Division};
@@ -18,6 +22,7 @@ use holdfast_types::{
 use super::{
     Limits, Mode, SOURCES_MAX, fraction,
     large::{self, Goal},
+    mixed,
 };
 use crate::Options;
 
@@ -26,6 +31,8 @@ const CAPACITY: f64 = 8.0;
 /// Rows are divided by vector once they would fill more than this many of the largest segments.
 /// Searches would still visit most of fewer.
 const DIVIDED_SEGMENTS_MIN: f64 = 16.0;
+/// A cluster keeps rows from its children until they are this fraction of what the children have.
+const KEPT_SHARE: f64 = 0.25;
 /// A namespace gets its own segments when it has this fraction of a full one.
 const OWN_SIZE: f64 = 1.0 / 16.0;
 /// A sector with more segments than this does not wait until the shard is calm.
@@ -84,6 +91,8 @@ pub(crate) struct Planner<'a> {
     pub(crate) manifest: &'a Manifest,
     pub(crate) options: &'a Options,
     pub(crate) limits: Limits,
+    /// The partitions of the partition key.
+    pub(crate) key: &'a mixed::Key,
     /// The field by which large amounts of rows are divided, if any.
     pub(crate) vector_field: Option<FieldId>,
     /// What full segments are merged to where they are not divided.
@@ -94,17 +103,28 @@ pub(crate) struct Planner<'a> {
     pub(crate) recent: Timestamp,
 }
 
-/// The segments of one partition, or those that one namespace owns.
+/// By what a tree divides its rows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum By {
+    /// A sector is a range of partitions, and its children are the quarters. The tree has only full
+    /// mixed segments, because the merges of small ones keep to these ranges by themselves.
+    Partition,
+    /// A sector is a range of the hashes of namespaces.
+    Namespace,
+    /// A sector is a cluster of this field's vectors.
+    Vector(FieldId),
+}
+
+/// The mixed segments of a shard, the segments of one partition, or those that one namespace owns.
 struct Tree<'a> {
     planner: &'a Planner<'a>,
-    /// The field by which the rows are divided. `None` if they are divided by namespace.
-    vector_field: Option<FieldId>,
+    by: By,
     sectors: BTreeMap<Sector, Vec<&'a SegmentEntry>>,
 }
 
 impl Planner<'_> {
     /// Plans merges, those nearest to a root first. Leaves out the segments in `busy`, and then adds
-    /// to it all segments that belong to a tree.
+    /// to it all segments that are divided by namespace or by vector.
     pub(crate) fn plan(&self, busy: &mut HashSet<SegmentId>) -> Vec<CompactionJob> {
         let mut groups: BTreeMap<(PartitionId, Option<Namespace>), Vec<&SegmentEntry>> =
             BTreeMap::new();
@@ -123,23 +143,37 @@ impl Planner<'_> {
                 .or_default()
                 .push(entry);
         }
+        let is_calm = recent_size < large::FULL;
         let mut jobs = Vec::new();
         for ((_, owner), segments) in groups {
-            let is_shared = self.limits.placement.by_namespace && owner.is_none();
-            if is_shared || self.are_divided_by_vector(&segments) {
-                let mut tree = Tree {
-                    planner: self,
-                    vector_field: self.vector_field.filter(|_| !is_shared),
-                    sectors: BTreeMap::new(),
-                };
-                for entry in &segments {
-                    tree.sectors.entry(entry.sector).or_default().push(entry);
-                }
-                jobs.extend(tree.plan(recent_size < large::FULL, busy));
-                busy.extend(segments.iter().map(|entry| entry.id));
-            }
+            let by = match self.vector_field {
+                _ if self.limits.placement.by_namespace && owner.is_none() => By::Namespace,
+                Some(field) if self.are_divided_by_vector(&segments) => By::Vector(field),
+                _ => continue,
+            };
+            let tree = Tree::new(
+                self,
+                by,
+                segments.iter().map(|entry| (entry.sector, *entry)),
+            );
+            jobs.extend(tree.plan(is_calm, busy));
+            busy.extend(segments.iter().map(|entry| entry.id));
         }
+        jobs.extend(self.tree_of_partitions().plan(is_calm, busy));
         jobs
+    }
+
+    fn tree_of_partitions(&self) -> Tree<'_> {
+        let ranges = LazyCell::new(|| {
+            mixed::Ranges::new(self.manifest, self.options, self.limits, self.key)
+        });
+        let segments = self
+            .manifest
+            .segments
+            .iter()
+            .filter(|entry| entry.is_mixed() && large::is_full(entry, self.options, self.limits))
+            .filter_map(|entry| Some((ranges.sector_to_divide(entry)?, entry)));
+        Tree::new(self, By::Partition, segments)
     }
 
     fn are_divided_by_vector(&self, segments: &[&SegmentEntry]) -> bool {
@@ -147,9 +181,7 @@ impl Planner<'_> {
             .iter()
             .map(|entry| self.size_among_large(entry, 1.0))
             .sum();
-        self.vector_field.is_some()
-            && (size > DIVIDED_SEGMENTS_MIN
-                || segments.iter().any(|entry| is_placed(entry, self.limits)))
+        size > DIVIDED_SEGMENTS_MIN || segments.iter().any(|entry| is_placed(entry, self.limits))
     }
 
     /// The size of a segment in units of this `part` of a large segment, or of a full one if that is more.
@@ -170,6 +202,22 @@ impl Planner<'_> {
 }
 
 impl<'a> Tree<'a> {
+    fn new(
+        planner: &'a Planner<'a>,
+        by: By,
+        segments: impl Iterator<Item = (Sector, &'a SegmentEntry)>,
+    ) -> Self {
+        let mut sectors: BTreeMap<Sector, Vec<&SegmentEntry>> = BTreeMap::new();
+        for (sector, entry) in segments {
+            sectors.entry(sector).or_default().push(entry);
+        }
+        Self {
+            planner,
+            by,
+            sectors,
+        }
+    }
+
     fn plan(&self, is_calm: bool, busy: &HashSet<SegmentId>) -> Vec<CompactionJob> {
         let inner: BTreeSet<Sector> = self.sectors.keys().flat_map(|it| it.ancestors()).collect();
         let mut free = self.sectors.clone();
@@ -192,11 +240,13 @@ impl<'a> Tree<'a> {
             let is_settled = is_calm && !sector.ancestors().any(|it| changing.contains(&it));
             let may_tidy = !is_busy && (is_settled || segments.len() > SEGMENTS_MAX);
             let weight = self.weight(segments);
-            let passes_on = if inner.contains(&sector) {
+            let passes_on = if self.by == By::Partition {
+                segments.len() >= self.planner.options.small_segments_min
+            } else if inner.contains(&sector) {
                 weight >= CAPACITY
                     || (may_tidy
                         && weight > 0.0
-                        && (weight >= 1.0 || above_merges.contains(&sector)))
+                        && self.is_worth_passing_on(sector, weight, above_merges.contains(&sector)))
             } else {
                 // Two merges at the same time would not agree on the new children.
                 weight > CAPACITY && !is_busy && sector.depth() < Sector::DEPTH_MAX
@@ -214,13 +264,27 @@ impl<'a> Tree<'a> {
         jobs
     }
 
+    /// Whether an inner sector of a calm shard passes on rows that do not fill a merge.
+    fn is_worth_passing_on(&self, sector: Sector, weight: f64, is_above_merge: bool) -> bool {
+        if matches!(self.by, By::Vector(_)) && sector != Sector::ROOT {
+            // These rows have centroids already. Cut into small segments, they would take more visits.
+            let below = self
+                .sectors
+                .iter()
+                .filter(|(other, _)| sector.child_towards(**other).is_some());
+            let below: f64 = below.map(|(_, segments)| self.weight(segments)).sum();
+            return weight >= KEPT_SHARE * below;
+        }
+        weight >= 1.0 || is_above_merge
+    }
+
     /// The size of segments in units of those that the tree's merges write.
     fn size(&self, segments: &[&SegmentEntry]) -> f64 {
         let planner = self.planner;
-        let size = |entry: &&SegmentEntry| match self.vector_field {
+        let size = |entry: &&SegmentEntry| match self.by {
             // A visit costs nearly the same in a large segment as in a small one.
-            Some(_) => planner.size_among_large(entry, 0.5),
-            None => large::size(entry, planner.options, planner.limits),
+            By::Vector(_) => planner.size_among_large(entry, 0.5),
+            By::Partition | By::Namespace => large::size(entry, planner.options, planner.limits),
         };
         segments.iter().map(size).sum()
     }
@@ -235,7 +299,14 @@ impl<'a> Tree<'a> {
     /// The first segments that fill a merge.
     fn oldest(&self, segments: &[&'a SegmentEntry]) -> Vec<&'a SegmentEntry> {
         let count_max = segments.len().min(SOURCES_MAX);
-        let count = (1..count_max).find(|count| self.weight(&segments[..*count]) >= CAPACITY);
+        let options = self.planner.options;
+        let count = (1..count_max).find(|&count| match self.by {
+            By::Partition => {
+                count >= options.small_segments_min
+                    || bytes(&segments[..=count]) > options.large_segment_bytes
+            }
+            By::Namespace | By::Vector(_) => self.weight(&segments[..count]) >= CAPACITY,
+        });
         segments[..count.unwrap_or(count_max)].to_vec()
     }
 
@@ -246,7 +317,10 @@ impl<'a> Tree<'a> {
         sector: Sector,
         segments: &[&'a SegmentEntry],
     ) -> Option<Vec<&'a SegmentEntry>> {
-        if self.vector_field.is_some() && sector == Sector::ROOT {
+        if matches!(
+            (self.by, sector),
+            (By::Partition, _) | (By::Vector(_), Sector::ROOT)
+        ) {
             return None;
         }
         let mut runs: BTreeMap<SegmentId, Vec<&SegmentEntry>> = BTreeMap::new();
@@ -286,34 +360,46 @@ impl<'a> Tree<'a> {
     }
 
     fn job(&self, sector: Sector, sources: &[&SegmentEntry], to_children: bool) -> CompactionJob {
-        let Planner {
-            manifest,
-            options,
-            limits,
-            ..
-        } = self.planner;
-        let rows: u64 = sources.iter().map(|entry| entry.live_rows()).sum();
-        let segment_rows = (rows as f64 / self.size(sources)).ceil();
-        let is_guided = to_children && self.vector_field.is_some();
-        CompactionJob {
-            shard: manifest.shard,
+        let limits = self.planner.limits;
+        let mut job = CompactionJob {
+            shard: self.planner.manifest.shard,
             sources: sources.iter().map(|entry| entry.id).collect(),
             drop_deleted_before: limits.drop_deleted_before,
             expired_before: limits.expired_before,
             parts: 1,
             retires_sources: limits.is_churning,
-            division: Some(Division {
-                vector_field: self.vector_field.map(|field| field.0),
-                to_children,
-                segment_rows: segment_rows as u64,
-                own_rows: options.index_rows_min.max((segment_rows * OWN_SIZE) as u64),
-                segments_below: if is_guided {
-                    self.sample_below(sector)
-                } else {
-                    Vec::new()
-                },
-            }),
-        }
+            division: None,
+        };
+        let vector_field = match self.by {
+            By::Partition => {
+                // One quarter may have most of the rows, and its indexes must fit into memory.
+                let rows = sources.iter().map(|entry| entry.rows).sum();
+                let size = fraction(bytes(sources), limits.size_max.bytes)
+                    .max(fraction(rows, limits.size_max.rows));
+                job.parts = (size.ceil() as u32).max(2);
+                return job;
+            }
+            By::Namespace => None,
+            By::Vector(field) => Some(field.0),
+        };
+        let rows: u64 = sources.iter().map(|entry| entry.live_rows()).sum();
+        let segment_rows = (rows as f64 / self.size(sources)).ceil();
+        job.division = Some(Division {
+            vector_field,
+            to_children,
+            segment_rows: segment_rows as u64,
+            own_rows: self
+                .planner
+                .options
+                .index_rows_min
+                .max((segment_rows * OWN_SIZE) as u64),
+            segments_below: if to_children && vector_field.is_some() {
+                self.sample_below(sector)
+            } else {
+                Vec::new()
+            },
+        });
+        job
     }
 
     /// The ids of a few segments below each child of a sector.
@@ -333,6 +419,13 @@ impl<'a> Tree<'a> {
         };
         children.into_values().flat_map(sample).collect()
     }
+}
+
+fn bytes(segments: &[&SegmentEntry]) -> u64 {
+    segments
+        .iter()
+        .map(|entry| entry.bytes)
+        .fold(0, u64::saturating_add)
 }
 
 #[cfg(test)]

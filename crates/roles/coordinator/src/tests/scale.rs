@@ -165,6 +165,7 @@ impl Simulation {
                 turn: 0,
                 chosen: "query-0".into(),
             }],
+            ..SegmentFilter::default()
         };
         let mut looked_at = 0;
         for manifest in &self.manifests {

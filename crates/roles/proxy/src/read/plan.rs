@@ -319,6 +319,8 @@ fn search_params(
         recall,
         drop_ratio_search,
         exact: is_flat || (recall == Some(1.0) && ef.or(nprobe).is_none()),
+        // No later page would return the rows of a segment that the first page has skipped.
+        visits_all: params.boolean("iterator")? == Some(true),
         scoring,
         max_sim: super::vector_arrays::max_sim_params(params)?,
         minhash: meta.indexes_on(field.id).find_map(|i| match i.kind {

@@ -18,7 +18,7 @@ use std::{
 
 use holdfast_index::RecallTarget;
 use holdfast_node_api::read::HitLists;
-use holdfast_segment::{Explanation, Hit, SearchSpec};
+use holdfast_segment::{Explanation, Hit, Method, SearchSpec};
 use holdfast_types::{CollectionId, Failure, FieldId};
 use metrics::{counter, gauge};
 use parking_lot::{Mutex, RwLock};
@@ -156,6 +156,13 @@ impl Watched {
             tracing::debug!(outcome = ?best, "could not repeat a search to measure its recall");
             return;
         };
+        // The exact answers of many small namespaces would hide what the indexes of a large one miss.
+        let is_exact = |method| matches!(method, Method::ExactScan | Method::Skipped);
+        if view.meta.schema.has_namespaces() && work.segments().iter().all(|it| is_exact(it.method))
+        {
+            state.budget.discard();
+            return;
+        }
         state.budget.pay(found.len(), worked.max(waited));
         let recalls = found
             .iter()

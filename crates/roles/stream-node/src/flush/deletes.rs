@@ -120,7 +120,7 @@ impl Flusher {
 }
 
 pub(super) fn keys_object(segment: &SegmentEntry) -> Result<&ObjectInfo, Failure> {
-    let file = segment.files.iter().find(|f| f.role == FileRole::Keys);
+    let file = segment.file(FileRole::Keys);
     let missing = || Failure::internal(format!("segment {} has no key file", segment.id));
     Ok(&file.ok_or_else(missing)?.object)
 }

@@ -248,7 +248,10 @@ fn segment_filter() -> impl Strategy<Value = SegmentFilter> {
             turn,
             chosen: chosen.into(),
         });
-    vec(choice, 0..3).prop_map(|choices| SegmentFilter { choices })
+    (vec(choice, 0..3), vec(any::<i64>(), 0..3)).prop_map(|(choices, only)| SegmentFilter {
+        choices,
+        only: only.into_iter().map(SegmentId).collect(),
+    })
 }
 
 fn query_vector() -> impl Strategy<Value = QueryVector> {
@@ -336,6 +339,7 @@ pub(crate) fn search() -> impl Strategy<Value = NodeSearch> {
             },
             drop_ratio_search,
             exact,
+            visits_all: !exact,
             scoring,
             minhash: exact.then_some(holdfast_types::MinHashParams {
                 element_bits: 16,

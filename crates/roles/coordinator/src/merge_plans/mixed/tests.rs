@@ -1,9 +1,14 @@
 //! Tests how the segments of a partition key evolve, with simulated merges that only track row
 //! counts.
 
+use std::collections::{BTreeMap, HashSet};
+
+use holdfast_node_api::worker::CompactionJob;
+use holdfast_types::Timestamp;
+
 use super::*;
 use crate::{
-    merge_plans::{self, Fields, Mode, tests::LATE},
+    merge_plans::{self, Fields, Mode, sectors::Planner, tests::LATE},
     tests::fixtures::{SHARD, manifest, segment},
 };
 
@@ -59,7 +64,17 @@ impl Shard {
             let fields = &self.fields;
             let mut jobs =
                 merge_plans::plan(manifest, &options, Mode::Automatic, LATE, fields, &busy);
-            jobs.extend(plan(manifest, &options, LATE, &fields.key, &busy));
+            let planner = Planner {
+                manifest,
+                options: &options,
+                limits: LATE,
+                key: &fields.key,
+                vector_field: None,
+                goal: None,
+                rows_max: u64::MAX,
+                recent: Timestamp::MAX,
+            };
+            jobs.extend(planner.plan(&mut HashSet::new()));
             let Some(job) = jobs.first() else { return };
             self.run(job);
         }

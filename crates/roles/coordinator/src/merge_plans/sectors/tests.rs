@@ -32,6 +32,7 @@ fn plan(manifest: &Manifest, recent: Timestamp, busy: &[SegmentId]) -> Vec<Compa
         manifest,
         options: &Options::default(),
         limits,
+        key: &mixed::Key::default(),
         vector_field: Some(VEC),
         goal: None,
         rows_max: u64::MAX,
@@ -86,11 +87,11 @@ fn only_one_merge_chooses_the_children_of_a_sector() {
 
 #[test]
 fn a_loaded_row_is_rewritten_once_for_each_level_and_once_in_its_leaf() {
-    for (segments, depth) in [(35, 1), (300, 2)] {
+    for (segments, depth) in [(35, 1), (384, 2)] {
         let mut manifest = loaded(segments);
         let rows = segments as u64 * FULL_ROWS;
         let during_load = settle(&mut manifest, Timestamp::ZERO);
-        assert!(during_load < u64::from(depth) * rows);
+        assert!(during_load <= u64::from(depth) * rows);
         let written = during_load + settle(&mut manifest, Timestamp::MAX);
         assert_eq!(written, u64::from(depth + 1) * rows);
         assert!(
@@ -100,6 +101,16 @@ fn a_loaded_row_is_rewritten_once_for_each_level_and_once_in_its_leaf() {
                 .all(|it| it.sector.depth() == depth)
         );
     }
+}
+
+#[test]
+fn a_cluster_keeps_rows_that_are_few_beside_those_of_its_children() {
+    // Each child of the root passes on eight segments twice, and is left with two.
+    let mut manifest = loaded(288);
+    let written = settle(&mut manifest, Timestamp::ZERO) + settle(&mut manifest, Timestamp::MAX);
+    assert_eq!(written, (3 * 256 + 2 * 32) * FULL_ROWS);
+    let kept = manifest.segments.iter().filter(|it| it.sector.depth() == 1);
+    assert_eq!(kept.count(), 32);
 }
 
 #[test]

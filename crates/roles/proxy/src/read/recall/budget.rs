@@ -31,7 +31,7 @@ pub(super) struct Budget {
 
 impl Budget {
     /// Counts a search, and returns the positions of its queries to repeat. If there are any, [`Self::pay`]
-    /// must follow.
+    /// or [`Self::discard`] must follow.
     pub(super) fn choose(&mut self, queries: usize, took: Duration) -> Vec<usize> {
         // Exclude this search's own time, or slow queries would be chosen more often than others.
         let earned = (self.credit / self.cost.max(1e-6)) as usize;
@@ -60,6 +60,11 @@ impl Budget {
         self.cost = took.as_secs_f64() / samples as f64;
         self.credit -= self.cost * samples.saturating_sub(self.free_left()) as f64;
         (self.samples, self.is_busy) = (self.samples + samples, false);
+    }
+
+    /// Forgets the last chosen samples, so that others are taken in their place.
+    pub(super) fn discard(&mut self) {
+        self.is_busy = false;
     }
 
     /// Takes the next samples soon, to see whether a correction was enough.
