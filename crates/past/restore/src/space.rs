@@ -111,7 +111,7 @@ impl RestoreService {
         Box::pin(self.repair_oldest_base()).await;
         let checkpoints = self.window.history.checkpoints().await;
         let kept = self.keep_window(Timestamp::ZERO).await?;
-        passes.collector.keep_for(kept.replays.clone());
+        passes.collector.keep_for(Arc::clone(&kept.needs));
         let report = passes.collector.run_once(self.time_of_pass()).await?;
         tracing::debug!(?report, "looked for unreachable objects");
         Box::pin(self.window.history.copy_oldest_base()).await;
@@ -147,7 +147,7 @@ impl RestoreService {
         // A base that is being written may name what was replaced long before `now`.
         self.wait_for_bases().await;
         let kept = self.keep_window(cut).await?;
-        passes.collector.keep_for(kept.replays.clone());
+        passes.collector.keep_for(Arc::clone(&kept.needs));
         let collecting = async {
             self.keep_backups().await?;
             let _none_arrives = self.own_backups.keep_arrived().await?;

@@ -47,7 +47,6 @@ use holdfast_meta::CollectionMeta;
 pub use holdfast_meta::property::WINDOW;
 use holdfast_storage::{
     Manifests,
-    gc::Pin,
     history::{Entry, History},
 };
 use holdfast_types::{CollectionId, Failure, Timestamp};
@@ -143,8 +142,6 @@ pub(crate) struct Window {
     pub(crate) history: History,
     /// Held while a base is read and gets its timestamp, and while a change is recorded.
     written: tokio::sync::Mutex<Written>,
-    /// Pins the objects that the bases need.
-    roots: Mutex<Option<Pin>>,
     /// The dropped collections in the history.
     dropped: Mutex<HashMap<CollectionId, Retained>>,
     /// The last listing for a change stream, whose readers ask often.
@@ -159,7 +156,6 @@ impl Window {
         Self {
             history: History::new(manifests),
             written: tokio::sync::Mutex::default(),
-            roots: Mutex::default(),
             dropped: Mutex::default(),
             listed: Mutex::default(),
             completed: tokio::sync::Mutex::default(),

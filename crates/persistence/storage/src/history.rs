@@ -11,6 +11,7 @@
 //! |-----------|---------------------------------------------------|
 //! | `listing` | the names of the objects, and which may be deleted |
 //! | `inventory` | which objects must exist, and which do not      |
+//! | `needs`   | which files the bases and the present need         |
 //! | `upgrade` | the inventory of what earlier releases recorded    |
 //! | `beginning` | tells a lost history from a new one              |
 //! | `oldest`  | a second copy of the oldest base                   |
@@ -22,6 +23,7 @@
 mod beginning;
 mod inventory;
 mod listing;
+mod needs;
 mod oldest;
 mod sites;
 #[cfg(test)]
@@ -40,8 +42,10 @@ use tokio::sync::OnceCell;
 
 pub use self::inventory::{DamagedEntry, Inventory};
 pub use self::listing::{Entry, Kind, Listing, Subject};
+pub use self::needs::{FirstBases, Need, Needs};
 pub(crate) use self::{
     listing::FOLDER,
+    needs::Fingerprint,
     sites::{COMPLETE, UNRECEIVED},
     timelines::carry_over,
 };

@@ -4,11 +4,9 @@
 //! of such a file says after which position of the log it was written. Its writer flushes the shard
 //! only after the record, so a manifest that covers a later position has the record too.
 
-use std::collections::HashMap;
-
 use bytes::Bytes;
 use holdfast_proto::persisted::{manifest, record};
-use holdfast_types::{Code, CollectionId, Epoch, Failure, Lsn, ShardId};
+use holdfast_types::{Code, Epoch, Failure, Lsn, ShardId};
 use prost::Message;
 
 use crate::{ObjectInfo, ObjectPath, SegmentEntry, StorageError, Store, codec, paths::ObjectName};
@@ -53,27 +51,6 @@ pub async fn was_left_out(store: &Store, path: &ObjectPath) -> Result<bool, Stor
     match left_out_note(path) {
         Some(note) => store.exists(&note).await,
         None => Ok(false),
-    }
-}
-
-/// From where the log may be replayed, for each shard of some collections.
-#[derive(Clone, Debug, Default)]
-pub struct Replays(HashMap<CollectionId, HashMap<u32, Lsn>>);
-
-impl Replays {
-    /// Adds a collection, with the log position that each shard's manifest covers. Shards that are
-    /// not in `covers` are replayed from their first record.
-    pub fn add(&mut self, collection: CollectionId, covers: HashMap<u32, Lsn>) {
-        self.0.insert(collection, covers);
-    }
-
-    /// Whether this is an imported file whose record may be replayed.
-    #[must_use]
-    pub fn need(&self, path: &ObjectPath) -> bool {
-        written_after(path).is_some_and(|(shard, after)| {
-            let covers = self.0.get(&shard.collection);
-            covers.is_some_and(|covers| covers.get(&shard.index).is_none_or(|lsn| *lsn <= after))
-        })
     }
 }
 
@@ -126,30 +103,4 @@ pub fn objects(payload: &Bytes) -> Result<Vec<ObjectInfo>, Failure> {
 fn damaged(mut problem: String) -> Failure {
     problem.insert_str(0, "the record of an import is damaged: ");
     Failure::new(Code::Corrupt, problem)
-}
-
-#[cfg(test)]
-mod tests {
-    use holdfast_types::{FileRole, SegmentId};
-
-    use super::*;
-    use crate::paths;
-
-    #[test]
-    fn a_file_is_needed_until_a_manifest_covers_its_record() {
-        let file = |collection, index, epoch| {
-            let collection = CollectionId(collection);
-            let shard = ShardId { collection, index };
-            paths::segment_file(shard, SegmentId(1), epoch, 0, FileRole::Keys)
-        };
-        let mut replays = Replays::default();
-        replays.add(CollectionId(1), [(0, Lsn(10))].into());
-        assert!(replays.need(&file(1, 0, epoch(Lsn(10)))));
-        assert!(!replays.need(&file(1, 0, epoch(Lsn(9)))));
-        assert!(replays.need(&file(1, 1, epoch(Lsn(0)))), "no manifest");
-        assert!(!replays.need(&file(2, 0, epoch(Lsn(10)))), "no replay");
-        for other in [11, (1 << 63) + 11] {
-            assert!(!replays.need(&file(1, 0, Epoch(other))));
-        }
-    }
 }

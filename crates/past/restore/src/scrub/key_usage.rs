@@ -10,7 +10,7 @@ use holdfast_storage::{ObjectInfo, paths::ObjectName};
 use holdfast_types::{Code, DatabaseId, Failure};
 use tokio::time::timeout;
 
-use super::{Pass, needed::Needs, pass::ARRIVAL_MAX, unless_damaged, used_locations};
+use super::{Pass, needed::Checklist, pass::ARRIVAL_MAX, unless_damaged, used_locations};
 use crate::RestoreService;
 
 /// Files and bytes by database, key and place.
@@ -78,8 +78,8 @@ impl RestoreService {
         }
 
         let known = self.retention().await?;
-        let mut window = Needs::default();
-        let mut second = Needs::default();
+        let mut window = Checklist::default();
+        let mut second = Checklist::default();
         note(
             "recovery window",
             Box::pin(pass.add_window(&known, &[], &mut window)).await,

@@ -1,15 +1,14 @@
-//! Which objects of shards a store must have.
+//! Lists the objects of shards that a store needs, each with the name of its user.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, HashSet},
     sync::Arc,
 };
 
 use holdfast_meta::Definition;
 use holdfast_storage::{
     ObjectInfo, ObjectPath,
-    history::{Base, Listing, Subject},
-    imported::Replays,
+    history::{FirstBases, Kind, Listing, Subject},
 };
 use holdfast_types::{Code, CollectionId, Failure, ShardId, Timestamp};
 
@@ -28,14 +27,14 @@ pub(super) struct Needed {
 
 /// What a store must have, as far as its manifests can be read.
 #[derive(Default)]
-pub(super) struct Needs {
+pub(super) struct Checklist {
     pub(super) objects: BTreeMap<ObjectPath, Needed>,
     /// The backups in the server's own store whose list of objects can't be read, each with the
     /// reason.
     pub(super) damaged_backups: BTreeMap<String, String>,
 }
 
-impl Needs {
+impl Checklist {
     fn add(&mut self, object: &ObjectInfo, user: &Arc<str>, live: Option<ShardId>) {
         let new = || Needed {
             object: object.clone(),
@@ -57,8 +56,8 @@ impl Pass<'_> {
         &self,
         target: &Target,
         imported: &[ObjectInfo],
-    ) -> Result<Needs, Failure> {
-        let mut needs = Needs::default();
+    ) -> Result<Checklist, Failure> {
+        let mut needs = Checklist::default();
         let mut present = Vec::new();
         if self.request.collections.is_empty() {
             present.push(self.first.history.present_base(None).await?);
@@ -102,13 +101,19 @@ impl Pass<'_> {
                 }
             }
         }
+        let replayed_from = if imported.is_empty() {
+            &[]
+        } else {
+            &present[..]
+        };
+        let restart = target.history.present_needs(replayed_from).await?;
         for object in imported {
             let Some(shard) = object.path.name().shard() else {
                 continue;
             };
             if is_live(shard.collection)
                 && self.covers(shard.collection)
-                && is_replayed(target, &present, shard, object).await?
+                && restart.replays(&object.path)
             {
                 needs.add(
                     object,
@@ -152,7 +157,7 @@ impl Pass<'_> {
         object: &ObjectInfo,
         user: String,
         live: Option<ShardId>,
-        needs: &mut Needs,
+        needs: &mut Checklist,
     ) -> Result<(), Failure> {
         if needs.objects.contains_key(&object.path) {
             return Ok(());
@@ -178,72 +183,65 @@ impl Pass<'_> {
         &self,
         target: &Target,
         imported: &[ObjectInfo],
-        needs: &mut Needs,
+        needs: &mut Checklist,
     ) -> Result<(), Failure> {
         let listing = target.history.list().await?;
-        for entry in Vec::from_iter(listing.bases()) {
-            let Some(base) = unless_damaged(target.history.base(entry).await)? else {
-                continue;
-            };
-            for (shard, manifest) in base.manifests() {
-                if entry.ts < listing.purged(shard.collection) {
-                    continue;
-                }
-                self.add_manifest(target, manifest, self.past_of(manifest), None, needs)
-                    .await?;
-            }
-            if Some(entry) != listing.oldest_base() {
-                continue;
-            }
-            let oldest = [base];
-            let snapshot = self.service.parts.catalog.snapshot();
-            for object in imported {
-                if let Some(shard) = object.path.name().shard()
-                    && snapshot.collection(shard.collection).is_some()
-                    && is_replayed(target, &oldest, shard, object).await?
-                {
-                    needs.add(object, &self.past_of(object).into(), None);
-                }
+        let Some(oldest) = listing.oldest_base() else {
+            return Ok(());
+        };
+        let mut firsts = FirstBases::of_all(oldest.ts);
+        for entry in listing.entries() {
+            if let Kind::Purge(id) = entry.kind {
+                firsts.own.insert(id, listing.purged(id));
             }
         }
-        Ok(())
+        let snapshot = self.service.parts.catalog.snapshot();
+        let mut imported = Vec::from_iter(imported);
+        imported.retain(|it| snapshot.collection(it.path.name().collection()).is_some());
+        self.add_past(target, &listing, firsts, imported, needs)
+            .await
     }
 
     pub(super) async fn add_window(
         &self,
         kept: &Retention,
         imported: &[ObjectInfo],
-        needs: &mut Needs,
+        needs: &mut Checklist,
     ) -> Result<(), Failure> {
-        let mut begins = HashMap::new();
-        let mut firsts = HashMap::new();
-        for (id, it) in &kept.collections {
-            begins.insert(*id, self.kept_since(&kept.listing, *id, it.window).await?);
-            firsts.extend(kept.first_base(*id).map(|base| (*id, base)));
+        let mut firsts = kept.first_bases();
+        let mut whole = HashSet::new();
+        for (id, first) in &mut firsts.own {
+            let since = self
+                .kept_since(&kept.listing, *id, kept.collections[id].window)
+                .await?;
+            *first = since.max(*first);
+            whole.extend((since == Timestamp::ZERO).then_some(*id));
         }
-        for entry in Vec::from_iter(kept.listing.bases()) {
-            let Some(base) = unless_damaged(self.first.history.base(entry).await)? else {
-                continue;
-            };
-            for (shard, manifest) in base.manifests() {
-                if kept.objects.contains_key(&manifest.path)
-                    && begins.get(&shard.collection) <= Some(&entry.ts)
-                {
-                    self.add_manifest(&self.first, manifest, self.past_of(manifest), None, needs)
-                        .await?;
-                }
-            }
-            // Don't use `kept.replays`, which includes every imported file if it is unknown where
-            // replays begin.
-            let base = [base];
-            for object in imported {
-                if let Some(shard) = object.path.name().shard()
-                    && firsts.get(&shard.collection) == Some(&entry)
-                    && begins.get(&shard.collection) == Some(&Timestamp::ZERO)
-                    && is_replayed(&self.first, &base, shard, object).await?
-                {
-                    needs.add(object, &self.past_of(object).into(), None);
-                }
+        let mut imported = Vec::from_iter(imported);
+        imported.retain(|it| whole.contains(&it.path.name().collection()));
+        self.add_past(&self.first, &kept.listing, firsts, imported, needs)
+            .await
+    }
+
+    /// Adds what the bases need from `firsts` on, with those `imported` files that their replays read.
+    async fn add_past(
+        &self,
+        target: &Target,
+        listing: &Listing,
+        firsts: FirstBases,
+        imported: Vec<&ObjectInfo>,
+        needs: &mut Checklist,
+    ) -> Result<(), Failure> {
+        // The scrub of the history reports damaged bases.
+        let (past, _) = target.history.needs(listing, firsts).await?;
+        let manifests: Vec<_> = past.manifests().collect();
+        for manifest in manifests {
+            self.add_manifest(target, manifest, self.past_of(manifest), None, needs)
+                .await?;
+        }
+        for object in imported {
+            if past.replays(&object.path) {
+                needs.add(object, &self.past_of(object).into(), None);
             }
         }
         Ok(())
@@ -276,7 +274,7 @@ impl Pass<'_> {
         Ok(since)
     }
 
-    async fn add_own_backups(&self, needs: &mut Needs) -> Result<(), Failure> {
+    async fn add_own_backups(&self, needs: &mut Checklist) -> Result<(), Failure> {
         let Some(place) = self.service.own_backups.used_place().await? else {
             return Ok(());
         };
@@ -307,24 +305,4 @@ impl Pass<'_> {
         }
         Ok(())
     }
-}
-
-/// Whether a replay from the manifest that one of these bases has for a shard needs an imported file.
-async fn is_replayed(
-    target: &Target,
-    bases: &[Base],
-    shard: ShardId,
-    object: &ObjectInfo,
-) -> Result<bool, Failure> {
-    let Some(manifest) = bases.iter().find_map(|base| base.manifests().get(&shard)) else {
-        return Ok(true);
-    };
-    let mut replays = Replays::default();
-    if let Some(manifest) = unless_damaged(target.history.manifest(manifest).await)? {
-        replays.add(
-            shard.collection,
-            HashMap::from([(shard.index, manifest.covers_lsn)]),
-        );
-    }
-    Ok(replays.need(&object.path))
 }

@@ -240,26 +240,16 @@ impl RestoreService {
     /// Measures the store.
     pub(super) async fn survey(&self) -> Result<Survey, Failure> {
         let passes = &mut *self.space.passes.lock().await;
-        let mut kept = self.retention_since(passes.surveyed.take()).await?;
+        let kept = self.retention_since(passes.surveyed.take()).await?;
         passes.surveyed = Some(kept.clone());
         self.space.trimmed.lock().learn_purges(&kept);
         // Garbage collection reports this error. The backups that were known before still count.
         if let Err(error) = self.own_backups.keep().await {
             tracing::debug!(%error, "the backups in the server's own store can't be measured");
         }
-        passes.collector.keep_for(kept.replays.clone());
         let backups = self.own_backups.kept_objects();
-        let mut usage = passes
-            .collector
-            .measure(&backups, &mut kept.objects)
-            .await?;
-        let files_before = |cut| {
-            kept.objects
-                .values()
-                .filter(|(_, last)| *last < cut)
-                .map(|(size, _)| size)
-                .sum()
-        };
+        let (mut usage, by_base) = passes.collector.measure(&backups, &kept.needs).await?;
+        let files_before = |cut: Timestamp| by_base.range(..cut).map(|(_, size)| size).sum();
         let mut cuts: Vec<(Timestamp, u64)> = kept
             .full_bases()
             .skip(1)

@@ -1,16 +1,10 @@
 //! Decides what the windows of all collections need, and deletes the history that none does.
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    time::Duration,
-};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use futures::StreamExt;
 use holdfast_meta::{CollectionMeta, Definition};
 use holdfast_storage::{
-    ObjectPath, StorageError,
-    history::{Entry, Kind, Listing, Subject},
-    imported::Replays,
+    history::{Entry, FirstBases, Kind, Listing, Needs, Subject},
     manifests::LoadError,
     paths::ObjectName,
 };
@@ -45,17 +39,14 @@ pub(crate) struct Retention {
     pub(crate) collections: HashMap<CollectionId, Retained>,
     /// The earliest moment that the server's default window keeps. `None` if it keeps nothing.
     pub(crate) default: Option<Timestamp>,
-    /// The objects that bases need, with their bytes and the last such base.
-    pub(crate) objects: HashMap<ObjectPath, (u64, Timestamp)>,
-    pub(crate) replays: Replays,
-    checkpoints: BTreeMap<(Entry, ChannelId), Lsn>,
-    damage: Vec<Failure>,
+    /// What the bases need. It is empty until they were read.
+    pub(crate) needs: Arc<Needs>,
 }
 
 impl Retention {
     /// The base from which the start of a collection's window is replayed. The history may be shorter
     /// than the window.
-    pub(crate) fn first_base(&self, id: CollectionId) -> Option<Entry> {
+    fn first_base(&self, id: CollectionId) -> Option<Entry> {
         let horizon = self.collections.get(&id)?.horizon?;
         let start = horizon.max(self.listing.oldest_base()?.ts);
         self.listing.bases_of(id, start).first().copied()
@@ -63,13 +54,16 @@ impl Retention {
 
     /// Returns the timestamp of [`Self::first_base`] for each collection that needs history, or
     /// zero if there is no history.
-    fn first_bases(&self) -> HashMap<CollectionId, Timestamp> {
+    pub(crate) fn first_bases(&self) -> FirstBases {
         let first = |id| self.first_base(id).map_or(Timestamp::ZERO, |base| base.ts);
-        self.collections
+        let kept = self
+            .collections
             .iter()
-            .filter(|(_, it)| it.horizon.is_some())
-            .map(|(id, _)| (*id, first(*id)))
-            .collect()
+            .filter(|(_, it)| it.horizon.is_some());
+        FirstBases {
+            own: kept.map(|(id, _)| (*id, first(*id))).collect(),
+            others: None,
+        }
     }
 
     /// The timestamps of the bases of all collections, in order.
@@ -101,14 +95,13 @@ impl Retention {
                 }),
         };
         let base = base.or(self.listing.oldest_base());
-        base.and_then(|base| self.checkpoints.get(&(base, channel)).copied())
-            .unwrap_or_default()
+        base.map_or(Lsn(0), |base| self.needs.records_after(base, channel))
     }
 }
 
 impl RestoreService {
-    /// Prunes the history, also of what precedes `cut`, and keeps what its bases need until this is
-    /// called again. With [`Timestamp::MAX`] no history is left.
+    /// Prunes the history, also of what precedes `cut`, and returns what garbage collection has to
+    /// keep. With [`Timestamp::MAX`] no history is left.
     ///
     /// # Errors
     /// A store is unreachable. Then it is unknown what is needed, and nothing may be deleted.
@@ -151,20 +144,9 @@ impl RestoreService {
         if let Err(error) = Box::pin(noting).await {
             tracing::warn!(%error, "the beginning of the recovery window could not be noted yet; it is tried again");
         }
-        self.read_bases(&mut kept).await?;
-        for error in &kept.damage {
+        for error in self.read_bases(&mut kept).await? {
             tracing::error!(%error, "a base of the recovery window is damaged; moments that need it can't be restored");
         }
-        // A replay writes objects under its collection's id. Without proof of the drop, those of a
-        // dropped collection would stay forever.
-        let dropped = kept
-            .collections
-            .iter()
-            .filter(|(_, it)| it.dropped.and(it.horizon).is_some());
-        let proofs =
-            dropped.map(|(&collection, _)| ObjectPath::from(ObjectName::Dropped { collection }));
-        let needed = kept.objects.keys().cloned().chain(proofs).collect();
-        *self.window.roots.lock() = Some(self.pins.objects(needed));
         Ok(kept)
     }
 
@@ -173,15 +155,14 @@ impl RestoreService {
         self.retention_since(None).await
     }
 
-    /// Like [`Self::retention`], but only for the moments that can be restored now. Until the clock
-    /// is verified, that method also covers earlier moments, whose files may have been deleted
-    /// before this process started.
+    /// Like [`Self::retention`], but reads no base, and covers only the moments that can be restored
+    /// now. Until the clock is verified, that method also covers earlier moments, whose files may have
+    /// been deleted before this process started.
     pub(crate) async fn restorable_retention(&self) -> Result<Retention, Failure> {
         let mut kept = self.horizons(Timestamp::ZERO).await?;
         for it in kept.collections.values_mut() {
             it.keep_from(it.horizon.map(|ts| ts.max(self.start_of_window(it.window))));
         }
-        self.read_bases(&mut kept).await?;
         Ok(kept)
     }
 
@@ -196,11 +177,8 @@ impl RestoreService {
             it.listing.bases().eq(kept.listing.bases()) && it.first_bases() == kept.first_bases()
         };
         match earlier.filter(is_same) {
-            Some(it) => {
-                (kept.objects, kept.replays, kept.checkpoints) =
-                    (it.objects, it.replays, it.checkpoints);
-            }
-            None => self.read_bases(&mut kept).await?,
+            Some(it) => kept.needs = it.needs,
+            None => drop(self.read_bases(&mut kept).await?),
         }
         Ok(kept)
     }
@@ -302,10 +280,7 @@ impl RestoreService {
             listing,
             collections,
             default: horizon(default),
-            objects: HashMap::new(),
-            replays: Replays::default(),
-            checkpoints: BTreeMap::new(),
-            damage: Vec::new(),
+            needs: Arc::default(),
         })
     }
 
@@ -359,75 +334,18 @@ impl RestoreService {
         }
     }
 
-    /// Finds the manifests of the bases that each collection needs, and all that they name; and where
-    /// the earliest replay of each begins.
-    async fn read_bases(&self, kept: &mut Retention) -> Result<(), Failure> {
+    /// Fills in what the bases need, and returns the errors of damaged bases and manifests.
+    async fn read_bases(&self, kept: &mut Retention) -> Result<Vec<LoadError>, Failure> {
         let history = &self.window.history;
-        let firsts = kept.first_bases();
-        // The log position that each manifest covers, and those covered by each collection's first
-        // base.
-        let mut covers: HashMap<ObjectPath, Lsn> = HashMap::new();
-        let mut starts: HashMap<CollectionId, HashMap<u32, Lsn>> = HashMap::new();
-        let mut bases: Vec<_> = kept.listing.bases().collect();
-        bases.sort_unstable();
-        for entry in bases.into_iter().rev() {
-            let Some(base) = readable(history.base(entry).await, &mut kept.damage)? else {
-                continue;
-            };
-            for channel in self.parts.channels.now() {
-                kept.checkpoints
-                    .insert((entry, channel), base.checkpoint(channel));
-            }
-            let mut unread = Vec::new();
-            for (shard, object) in base.manifests() {
-                let is_needed = firsts
-                    .get(&shard.collection)
-                    .is_some_and(|first| *first <= entry.ts);
-                if is_needed && !kept.objects.contains_key(&object.path) {
-                    kept.objects
-                        .insert(object.path.clone(), (object.size, entry.ts));
-                    unread.push((*shard, object.clone()));
-                }
-            }
-            let mut reads = self.parts.manifests.read_each(unread);
-            while let Some((_, object, read)) = reads.next().await {
-                if let Some(manifest) = readable(read, &mut kept.damage)? {
-                    for file in manifest.objects() {
-                        kept.objects
-                            .entry(file.path.clone())
-                            .or_insert((file.size, entry.ts));
-                    }
-                    covers.insert(object.path, manifest.covers_lsn);
-                }
-            }
-            for (shard, object) in base.manifests() {
-                let first = firsts.get(&shard.collection).copied();
-                if let Some(covers) = covers.get(&object.path).filter(|_| first == Some(entry.ts)) {
-                    let start = starts.entry(shard.collection).or_default();
-                    start.insert(shard.index, *covers);
-                }
+        let (mut needs, damage) = history.needs(&kept.listing, kept.first_bases()).await?;
+        // A replay writes objects under its collection's id. Without proof of the drop, those of a
+        // dropped collection would stay forever.
+        for (&collection, it) in &kept.collections {
+            if it.dropped.and(it.horizon).is_some() {
+                needs.pin(&ObjectName::Dropped { collection }.into());
             }
         }
-        for id in firsts.into_keys() {
-            kept.replays.add(id, starts.remove(&id).unwrap_or_default());
-        }
-        Ok(())
-    }
-}
-
-/// Maps the error for an object that no restore can use to `None`, so that nothing is kept for it.
-fn readable<T>(
-    read: Result<T, LoadError>,
-    damage: &mut Vec<Failure>,
-) -> Result<Option<T>, Failure> {
-    match read {
-        Ok(found) => Ok(Some(found)),
-        // Deleted while the window was shorter.
-        Err(LoadError::Storage(StorageError::NotFound { .. })) => Ok(None),
-        Err(error) if error.code() == Code::Corrupt => {
-            damage.push(error.to_failure());
-            Ok(None)
-        }
-        Err(error) => Err(error.into()),
+        kept.needs = Arc::new(needs);
+        Ok(damage)
     }
 }

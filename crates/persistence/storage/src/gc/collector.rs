@@ -15,17 +15,18 @@ use std::{
 };
 
 use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_types::{Code, Coded, ShardId};
 
 pub use self::expedited::Reclaimed;
 use self::{
     listing::Scope,
-    marks::{Fingerprint, Marks, Retained},
+    marks::{Marks, Retained},
     usage::Sizes,
 };
 use super::{AgedObject, Condemned, Evidence, Pins, Plan, plan};
 use crate::{
-    Manifests, ObjectPath, StorageError,
-    imported::{self, Replays},
+    Manifests, ObjectInfo, ObjectPath, StorageError,
+    history::{Fingerprint, Need, Needs},
     manifests::LoadError,
     paths::ObjectName,
 };
@@ -102,8 +103,10 @@ pub struct Collector {
     /// time. From an object's second listing on, the value is a monotonic time at which it already
     /// existed.
     young: HashMap<(ObjectPath, u64), Option<Duration>>,
-    window: Replays,
-    /// Objects that were pinned and have been released, such as those of exports. No pending commit
+    window: Arc<Needs>,
+    /// The manifests that have left the window since the last pass.
+    expired: Vec<(ShardId, ObjectInfo)>,
+    /// Objects that a pin or the window has released, such as those of exports. No pending commit
     /// will name them.
     released: HashSet<ObjectPath>,
     /// The sizes of the objects that remained after the last pass, so that measuring a bucket needs
@@ -125,7 +128,8 @@ impl Collector {
             policy,
             condemned: Condemned::new(),
             young: HashMap::new(),
-            window: Replays::default(),
+            window: Arc::default(),
+            expired: Vec::new(),
             sizes: None,
             candidates_max: CANDIDATES_MAX,
             next_candidate: 0,
@@ -133,8 +137,13 @@ impl Collector {
         }
     }
 
-    /// Keeps the imported files that the replays of the recovery window need, from now on.
-    pub fn keep_for(&mut self, window: Replays) {
+    /// Keeps what the recovery window needs, until this is called again.
+    pub fn keep_for(&mut self, window: Arc<Needs>) {
+        for object in self.window.manifests().filter(|it| !window.keeps(&it.path)) {
+            if let Some(shard) = object.path.name().shard() {
+                self.expired.push((shard, object.clone()));
+            }
+        }
         self.window = window;
     }
 
@@ -148,7 +157,7 @@ impl Collector {
     /// Cancel safe: a later pass deletes the rest.
     pub async fn run_once(&mut self, now: Now) -> Result<Report, LoadError> {
         let grace = self.policy.grace;
-        self.released.extend(self.pins.begin_pass());
+        self.begin_pass().await?;
         let marks = self.mark(now, self.policy.version_age_max).await?;
         // List before gathering the evidence: a commit between the two is either in the evidence,
         // or its objects are young.
@@ -185,6 +194,26 @@ impl Collector {
             tracing::info!(?report, "unreachable objects deleted");
         }
         Ok(report)
+    }
+
+    /// Notes the objects that pins and the window have released since the last pass.
+    async fn begin_pass(&mut self) -> Result<(), LoadError> {
+        let is_released = |path: &ObjectPath| self.window.of(path) != Need::Named;
+        let unpinned = self.pins.begin_pass();
+        self.released
+            .extend(unpinned.into_iter().filter(is_released));
+        // A released object may be deleted sooner, so its fingerprint is not proof enough.
+        let mut reads = self.manifests.read_each(self.expired.clone());
+        while let Some((_, _, read)) = reads.next().await {
+            let manifest = match read {
+                Err(error) if error.code() == Code::Corrupt => continue,
+                read => read?,
+            };
+            let paths = manifest.paths().filter(|path| is_released(path));
+            self.released.extend(paths.cloned());
+        }
+        self.expired.clear();
+        Ok(())
     }
 
     /// Deletes the objects in `delete`, and returns their total size. If a bootstrap has superseded
@@ -249,9 +278,9 @@ impl Collector {
         Ok(marks)
     }
 
-    /// Whether a manifest, a pin or a replay needs the object. Once true, it stays so for the pass.
+    /// Whether the present, a pin or the window needs the object.
     fn is_needed(&self, path: &ObjectPath, marks: &Marks) -> bool {
-        marks.contains(path) || self.pins.held_during_pass(path) || self.window.need(path)
+        marks.needs.keeps(path) || self.pins.held_during_pass(path) || self.window.keeps(path)
     }
 
     /// Gathers which of the objects are in use. Also returns the number of shards with an unreadable
@@ -279,7 +308,7 @@ impl Collector {
         for &shard in &shards {
             // Record a shard's evidence only when it is complete, or objects in use would be deleted.
             if let Some(newest) = marks.newest(shard) {
-                evidence.shards.insert(shard, newest.version);
+                evidence.shards.insert(shard, newest);
             }
         }
         // A commit that raced with the drop has written its pointer again.
@@ -287,10 +316,7 @@ impl Collector {
             self.manifests.delete_pointers(collection).await?;
         }
         for AgedObject { path, .. } in objects {
-            let is_unflushed = imported::written_after(path).is_some_and(|(shard, after)| {
-                marks.newest(shard).is_some_and(|it| it.covers_lsn <= after)
-            });
-            if is_unflushed || self.is_needed(path, &marks) {
+            if self.is_needed(path, &marks) {
                 evidence.reachable.insert(path.clone());
             }
         }

@@ -17,7 +17,6 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     BACKOFF, Session, Task, claim,
-    pending::PendingManifests,
     state::{self, Shards},
 };
 use crate::{
@@ -52,11 +51,14 @@ pub(super) struct Files {
     pub(super) covers: BTreeMap<ShardId, Lsn>,
     /// The collections with a proof that they were dropped.
     pub(super) dropped: BTreeSet<CollectionId>,
-    pub(super) pending: PendingManifests,
+    /// The bases of single collections that were found to have their manifests.
+    pub(super) copied_bases: BTreeSet<Entry>,
+    /// Whether no such base is left to look at, so that a round needs no listing of the history.
+    pub(super) are_bases_copied: bool,
     /// The last flush marks and the last base that this session has written.
     marks: BTreeMap<ChannelId, FlushMark>,
     base: Option<Shards>,
-    is_base_requested: bool,
+    pub(super) is_base_requested: bool,
 }
 
 impl Files {
@@ -141,8 +143,7 @@ impl Files {
                 .values()
                 .filter(|it| it.has_gap())
                 .count();
-            let needs_base =
-                std::mem::take(&mut self.is_base_requested) || self.pending.needs_base();
+            let needs_base = std::mem::take(&mut self.is_base_requested);
             if gaps > std::mem::replace(&mut known_gaps, gaps) || needs_base {
                 base_due = began;
             }
@@ -155,7 +156,7 @@ impl Files {
             let version = state.version;
             let shards = state.shards();
             let base = (began >= base_due).then(|| state.date_base(session.parts.now()));
-            self.pending.add(state.pending.drain(..));
+            self.are_bases_copied &= std::mem::take(&mut state.pending).is_empty();
             drop(state);
 
             progress.behind(Task::Files);
@@ -265,8 +266,8 @@ impl Files {
                 self.base = Some(shards);
             }
         }
-        failure.map_or(pending_result, Err)?;
-        Box::pin(self.pending.give_up_lost(session)).await
+        let lost = failure.map_or(pending_result, Err)?;
+        Box::pin(self.give_up(session, lost)).await
     }
 
     fn has(&self, shard: ShardId, manifest: &ObjectInfo) -> bool {

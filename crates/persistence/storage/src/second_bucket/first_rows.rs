@@ -89,7 +89,8 @@ impl Session<'_> {
         for entry in Vec::from_iter(listing.entries()) {
             if entry.kind == Kind::Purge(id) {
                 // The purge may also cover missing files of a later base.
-                files.pending.search_again();
+                files.copied_bases.clear();
+                files.are_bases_copied = false;
                 self.second
                     .delete_named(&entry.name(self.timeline.number))
                     .await?;

@@ -6,17 +6,17 @@
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
+    sync::Arc,
     time::Duration,
 };
 
 use futures::{StreamExt, TryStreamExt, stream};
-use holdfast_types::{Code, Coded, CollectionId, Failure, Lsn, ShardId, Timestamp};
+use holdfast_types::{CollectionId, Failure, Timestamp};
 
 use super::{Files, Session};
 use crate::{
     ObjectPath,
-    history::{Base, Listing},
-    imported,
+    history::{FirstBases, History, Need, Needs, Subject},
     paths::{self, FOLDERS, ObjectName},
     store::ListedObject,
 };
@@ -49,19 +49,15 @@ impl Session<'_> {
         };
         let began = oldest.ts;
         let oldest = self.history.base(oldest).await?;
-        self.delete_files(files, &listing, (began, &oldest)).await?;
+        self.delete_files(files, began).await?;
         for (channel, records) in &self.record_copiers() {
             records.second.clean_up(oldest.checkpoint(*channel)).await?;
         }
         Ok(())
     }
 
-    async fn delete_files(
-        &self,
-        files: &mut Files,
-        listing: &Listing,
-        oldest: (Timestamp, &Base),
-    ) -> Result<(), Failure> {
+    /// Deletes the objects that neither the present nor the history from `began` on needs.
+    async fn delete_files(&self, files: &mut Files, began: Timestamp) -> Result<(), Failure> {
         let mut objects: Vec<ListedObject> = Vec::new();
         for folder in FOLDERS {
             let listed: Vec<ListedObject> = self.second.list(folder).try_collect().await?;
@@ -79,12 +75,25 @@ impl Session<'_> {
         files.newest.retain(|id, _| !gone.contains(&id.collection));
         files.covers.retain(|id, _| !gone.contains(&id.collection));
 
-        let mut needed = self.needed(files, listing, &objects).await?;
-        needed.extend(self.replayed(oldest, &objects, &gone).await?);
-        let old_ms = self
-            .parts
-            .clock
-            .unix_ms_ago(GRACE.min(self.parts.retention));
+        // This view's cache of manifests ends with the pass.
+        let manifests = self.parts.manifests.in_store(Arc::clone(&self.second));
+        let history = History::of_timeline(Arc::new(manifests), self.timeline);
+        // List after reading the state, so that the listing has the drops of the collections in `gone`.
+        let listing = history.list().await?;
+        let (mut needs, damage) = history.needs(&listing, FirstBases::of_all(began)).await?;
+        for error in damage {
+            tracing::error!(%error, "a base in the second bucket is damaged");
+        }
+        self.add_newest(files, &objects, &mut needs).await?;
+        let grace = GRACE.min(self.parts.retention);
+        let old_ms = self.parts.clock.unix_ms_ago(grace);
+        let has_no_past = |id| {
+            gone.contains(&id)
+                && listing
+                    .changes(Subject::Collection(id), Timestamp::ZERO)
+                    .next()
+                    .is_none()
+        };
         let mut garbage = Vec::new();
         let mut left = HashSet::new();
         for ListedObject {
@@ -92,15 +101,21 @@ impl Session<'_> {
         } in &objects
         {
             let name = path.name();
-            let is_needed = match name {
-                ObjectName::Dropped { .. } => continue,
+            let is_needed = match (name, needs.of(path)) {
+                (ObjectName::Dropped { .. }, _) => continue,
+                (_, Need::Named) => true,
                 // Until its manifest has arrived, the note is all that a shard has.
-                ObjectName::Ancestor { shard, .. } => {
+                (ObjectName::Ancestor { shard, .. }, _) => {
                     !gone.contains(&shard.collection) && !files.newest.contains_key(&shard)
                 }
-                _ => false,
+                // The oldest base also lacks the collections that were dropped before it.
+                (_, Need::Replayed | Need::Uncertain) => {
+                    let age = Duration::from_millis(began.unix_ms().saturating_sub(*modified_ms));
+                    age <= grace || !has_no_past(name.collection())
+                }
+                (_, Need::Unneeded) => false,
             };
-            if !is_needed && !needed.contains(path) && *modified_ms < old_ms {
+            if !is_needed && *modified_ms < old_ms {
                 garbage.push(path.clone());
             } else {
                 left.insert(name.collection());
@@ -118,87 +133,35 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Returns the objects to keep: the newest manifests, the manifests of the bases, and
-    /// everything that they name.
-    async fn needed(
+    /// Adds the newest manifest of each shard to `needs`. One that has lost objects is copied again.
+    async fn add_newest(
         &self,
         files: &mut Files,
-        listing: &Listing,
         objects: &[ListedObject],
-    ) -> Result<HashSet<ObjectPath>, Failure> {
-        let newest = files.newest.values().map(|(_, path)| path.clone());
-        let mut needed: HashSet<ObjectPath> = newest.collect();
-        let bases: Vec<_> = listing.bases().collect();
-        for entry in bases {
-            match self.history.base(entry).await {
-                Ok(base) => needed.extend(base.manifests().values().map(|m| m.path.clone())),
-                // A damaged base can't be restored from, so it keeps no objects.
-                Err(error) if error.code() == Code::Corrupt => {
-                    tracing::error!(%error, "a base in the second bucket is damaged");
-                }
-                Err(error) => return Err(error.into()),
-            }
-        }
+        needs: &mut Needs,
+    ) -> Result<(), Failure> {
         let sizes: HashMap<&ObjectPath, u64> = objects.iter().map(|o| (&o.path, o.size)).collect();
         let mut reads = Vec::new();
-        for path in needed.iter().cloned() {
-            reads.push(async move { (self.read_manifest(&path).await, path) });
+        for (shard, (_, path)) in files.newest.clone() {
+            reads.push(async move { (self.read_manifest(&path).await, shard, path) });
         }
         let mut reads = stream::iter(reads).buffer_unordered(REQUESTS);
-        while let Some((manifest, path)) = reads.next().await {
-            let (manifest, Some(shard)) = (manifest?, path.name().shard()) else {
-                continue;
-            };
+        while let Some((manifest, shard, path)) = reads.next().await {
+            let manifest = manifest?;
             let is_whole = manifest.as_ref().is_some_and(|manifest| {
                 let mut objects = manifest.objects();
                 objects.all(|object| sizes.get(&object.path) == Some(&object.size))
             });
-            if !is_whole && (files.newest.get(&shard)).is_some_and(|(_, newest)| *newest == path) {
+            if !is_whole {
                 tracing::error!(%shard, "objects are missing or damaged in the second bucket; they are copied again");
                 files.newest.remove(&shard);
-                if manifest.is_none() {
-                    self.second.delete_named(path.as_str()).await?;
-                }
             }
-            let Some(manifest) = manifest else { continue };
-            needed.extend(manifest.paths().cloned());
-            let ancestors = manifest.ancestors().into_iter();
-            needed.extend(ancestors.map(|id| paths::ancestor(shard, id)));
-        }
-        Ok(needed)
-    }
-
-    /// The imported files whose records come after the oldest base, which was written at `began`.
-    async fn replayed(
-        &self,
-        (began, base): (Timestamp, &Base),
-        objects: &[ListedObject],
-        gone: &BTreeSet<CollectionId>,
-    ) -> Result<Vec<ObjectPath>, Failure> {
-        let mut covered: HashMap<ShardId, Option<Lsn>> = HashMap::new();
-        let mut needed = Vec::new();
-        for object in objects {
-            let Some((shard, after)) = imported::written_after(&object.path) else {
-                continue;
-            };
-            let covers = match (covered.get(&shard).copied(), base.manifests().get(&shard)) {
-                (Some(known), _) => known,
-                (None, None) => None,
-                (None, Some(manifest)) => {
-                    let manifest = self.read_manifest(&manifest.path).await?;
-                    manifest.map(|manifest| manifest.covers_lsn)
-                }
-            };
-            covered.insert(shard, covers);
-            // A base also lacks the collections that were dropped before it.
-            let age = Duration::from_millis(began.unix_ms().saturating_sub(object.modified_ms));
-            let was_dropped =
-                gone.contains(&shard.collection) && age > GRACE.min(self.parts.retention);
-            if covers.map_or(!was_dropped, |covers| covers <= after) {
-                needed.push(object.path.clone());
+            match manifest {
+                Some(manifest) => needs.add_manifest(&path, &manifest),
+                None => self.second.delete_named(path.as_str()).await?,
             }
         }
-        Ok(needed)
+        Ok(())
     }
 
     pub(super) async fn delete_all(&self, paths: Vec<ObjectPath>) -> Result<(), Failure> {

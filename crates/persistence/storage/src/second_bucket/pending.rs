@@ -5,9 +5,9 @@
 //! pending. The first store keeps nothing for the second bucket, so after a trim or a long outage
 //! they may be gone.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_types::{Code, Coded, Failure, Timestamp};
+use holdfast_types::{Code, Coded, CollectionId, Failure, Timestamp};
 
 use super::{
     Session,
@@ -16,74 +16,12 @@ use super::{
 };
 use crate::{
     ObjectInfo, ObjectPath,
-    history::{Kind, Listing},
+    history::{Entry, Kind, Listing},
     paths::ObjectName,
 };
 
-/// Manifests that a base names and that have not been copied to the second bucket yet.
-#[derive(Debug, Default)]
-pub(super) struct PendingManifests {
-    manifests: BTreeMap<ObjectPath, ObjectInfo>,
-    /// Whether the stored bases were searched for manifests that an earlier session did not copy.
-    has_searched: bool,
-    /// The pending manifests that were missing or damaged in the first store at the last attempt,
-    /// with the errors.
-    lost: BTreeMap<ObjectPath, Failure>,
-}
-
-impl PendingManifests {
-    pub(super) fn add(&mut self, manifests: impl IntoIterator<Item = ObjectInfo>) {
-        let by_path = manifests.into_iter().map(|it| (it.path.clone(), it));
-        self.manifests.extend(by_path);
-    }
-
-    pub(super) fn search_again(&mut self) {
-        self.has_searched = false;
-    }
-
-    /// Whether a manifest is lost, so that its collection's history has to begin at a new base of
-    /// all collections.
-    pub(super) fn needs_base(&self) -> bool {
-        !self.lost.is_empty()
-    }
-
-    /// Makes the history of each collection whose initial state is lost begin at the next base.
-    /// Otherwise the scrub would report damage that nothing can repair. Fails while there is no
-    /// such base.
-    pub(super) async fn give_up_lost(&mut self, session: &Session<'_>) -> Result<(), Failure> {
-        if self.lost.is_empty() {
-            return Ok(());
-        }
-        let listing = session.history.list().await?;
-        for (ts, manifest) in first_manifests(session, &listing).await? {
-            let Some(error) = self.lost.get(&manifest.path) else {
-                continue;
-            };
-            let next = listing
-                .bases()
-                .find(|it| it.kind == Kind::Base(None) && it.ts > ts);
-            let until = next.ok_or_else(|| error.clone())?.ts;
-            let collection = manifest.path.name().collection();
-            session.history.write_purge(until, collection).await?;
-            tracing::warn!(%collection, until = until.to_utc(), %error, "the first state of a restored collection can't be copied to the second bucket, so its first moments can't be restored from there");
-        }
-        let lost = std::mem::take(&mut self.lost);
-        self.manifests.retain(|path, _| !lost.contains_key(path));
-        Ok(())
-    }
-
-    async fn search(&mut self, session: &Session<'_>, shards: &Shards) -> Result<(), Failure> {
-        let listing = session.history.list().await?;
-        for (_, manifest) in first_manifests(session, &listing).await? {
-            let path = &manifest.path;
-            if session.second.size(path).await?.is_none() && !is_ahead(path, shards) {
-                self.add([manifest]);
-            }
-        }
-        self.has_searched = true;
-        Ok(())
-    }
-}
+/// The bases whose files the first store has lost, by collection and timestamp, each with the error.
+type Lost = BTreeMap<(CollectionId, Timestamp), Failure>;
 
 /// Returns the manifests in all single-collection bases that were not purged, each with its base's
 /// timestamp.
@@ -91,13 +29,24 @@ pub(super) async fn first_manifests(
     session: &Session<'_>,
     listing: &Listing,
 ) -> Result<Vec<(Timestamp, ObjectInfo)>, Failure> {
+    manifests_of(session, own_bases(listing)).await
+}
+
+fn own_bases(listing: &Listing) -> BTreeSet<Entry> {
+    let is_own =
+        |it: &Entry| matches!(it.kind, Kind::Base(Some(id)) if it.ts >= listing.purged(id));
+    listing.bases().filter(is_own).collect()
+}
+
+async fn manifests_of(
+    session: &Session<'_>,
+    bases: BTreeSet<Entry>,
+) -> Result<Vec<(Timestamp, ObjectInfo)>, Failure> {
     let mut found = Vec::new();
-    for entry in Vec::from_iter(listing.bases()) {
-        if matches!(entry.kind, Kind::Base(Some(id)) if entry.ts >= listing.purged(id)) {
-            match session.history.base(entry).await {
-                Err(error) if error.code() == Code::Corrupt => {}
-                base => found.extend(base?.manifests().values().map(|it| (entry.ts, it.clone()))),
-            }
+    for entry in bases {
+        match session.history.base(entry).await {
+            Err(error) if error.code() == Code::Corrupt => {}
+            base => found.extend(base?.manifests().values().map(|it| (entry.ts, it.clone()))),
         }
     }
     Ok(found)
@@ -121,31 +70,64 @@ fn is_ahead(path: &ObjectPath, shards: &Shards) -> bool {
 }
 
 impl Files {
-    /// Copies the pending manifests. Those that fail because of an outage stay pending.
+    /// Copies the manifests that the stored bases name and the second bucket lacks.
     pub(super) async fn copy_pending(
         &mut self,
         session: &Session<'_>,
         shards: &Shards,
-    ) -> Result<(), Failure> {
-        if !self.pending.has_searched {
-            self.pending.search(session, shards).await?;
+    ) -> Result<Lost, Failure> {
+        let mut lost = Lost::new();
+        if self.are_bases_copied {
+            return Ok(lost);
         }
+        let listing = session.history.list().await?;
+        let bases = own_bases(&listing);
         let mut outcome = Ok(());
-        self.pending.lost.clear();
-        for (path, manifest) in self.pending.manifests.clone() {
-            match session.copy_manifest(&manifest, None).await {
-                Ok(_) => {
-                    // Track the manifest, so that its collection gets a proof of the drop if it is
-                    // dropped already.
-                    self.note(&path);
-                    self.pending.manifests.remove(&path);
-                }
+        for (ts, manifest) in manifests_of(session, &bases - &self.copied_bases).await? {
+            let path = &manifest.path;
+            if is_ahead(path, shards) {
+                continue;
+            }
+            let copied = match session.second.size(path).await? {
+                Some(_) => Ok(()),
+                None => session.copy_manifest(&manifest, None).await.map(drop),
+            };
+            match copied {
+                // The collection needs a proof of the drop if it is dropped already.
+                Ok(()) => self.note(path),
                 Err(failure) if failure.code == Code::Corrupt => {
-                    self.pending.lost.insert(path, failure);
+                    lost.insert((path.name().collection(), ts), failure);
                 }
                 Err(failure) => outcome = Err(failure),
             }
         }
-        outcome
+        outcome?;
+        // A listing shows nothing until there is a base of all collections.
+        if lost.is_empty() && listing.oldest_base().is_some() {
+            self.copied_bases = bases;
+            self.are_bases_copied = true;
+        }
+        Ok(lost)
+    }
+
+    /// Makes the history of each collection whose initial state is lost begin at the next base.
+    /// Otherwise the scrub would report damage that nothing can repair. Fails while there is no
+    /// such base.
+    pub(super) async fn give_up(
+        &mut self,
+        session: &Session<'_>,
+        lost: Lost,
+    ) -> Result<(), Failure> {
+        for ((collection, ts), error) in lost {
+            let listing = session.history.list().await?;
+            let next = listing
+                .bases()
+                .find(|it| it.kind == Kind::Base(None) && it.ts > ts);
+            self.is_base_requested |= next.is_none();
+            let until = next.ok_or_else(|| error.clone())?.ts;
+            session.history.write_purge(until, collection).await?;
+            tracing::warn!(%collection, until = until.to_utc(), %error, "the first state of a restored collection can't be copied to the second bucket, so its first moments can't be restored from there");
+        }
+        Ok(())
     }
 }

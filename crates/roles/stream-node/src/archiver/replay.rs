@@ -243,7 +243,7 @@ pub struct LogContents {
     /// For each collection, its first unflushed write that names a partition or field which the
     /// definitions lack.
     pub undefined: BTreeMap<CollectionId, Timestamp>,
-    /// The files of the imports that are in no manifest.
+    /// The files of the imports among the records.
     pub imported: Vec<ObjectInfo>,
 }
 
@@ -258,13 +258,8 @@ impl LogContents {
         recovered: &Recovered,
     ) {
         // The next owner of the log reports a record that can't be decoded.
-        for file in imported::objects(&payload).unwrap_or_default() {
-            if let Some(shard) = file.path.name().shard()
-                && lsn > recovered.flushed(shard)
-            {
-                self.imported.push(file);
-            }
-        }
+        self.imported
+            .extend(imported::objects(&payload).unwrap_or_default());
         if let Ok(Some(record)) = EncryptedRecord::parse(&payload) {
             return self.note_encrypted(lsn, &record, catalog, recovered);
         }

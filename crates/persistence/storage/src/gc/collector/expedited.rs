@@ -8,10 +8,11 @@ use std::{collections::HashSet, time::Duration};
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_types::{Code, Coded, CollectionId};
 
-use super::{Collector, Now, listing::Scope, marks::Fingerprint};
+use super::{Collector, Now, listing::Scope};
 use crate::{
     ObjectInfo, ObjectPath, StorageError,
     gc::{Condemned, plan},
+    history::Fingerprint,
     manifests::{BULK_READS, LoadError},
     paths::ObjectName,
 };
@@ -44,8 +45,8 @@ impl Collector {
     /// Deletes the unreachable files that were replaced more than `read_grace` ago. While this
     /// runs, no task may be between reading a manifest and pinning it.
     ///
-    /// Get `now` and `dropped` before reading the history to pin its bases: a base that is not
-    /// pinned may name files that were replaced or dropped since.
+    /// Get `now` and `dropped` before reading the history for [`Self::keep_for`]: a base that was
+    /// not read may name files that were replaced or dropped since.
     ///
     /// # Errors
     /// As [`Self::run_once`].
@@ -55,7 +56,7 @@ impl Collector {
         dropped: &HashSet<CollectionId>,
         read_grace: Duration,
     ) -> Result<Reclaimed, LoadError> {
-        self.released.extend(self.pins.begin_pass());
+        self.begin_pass().await?;
         // Do this before gathering the evidence, so that the evidence includes every later commit.
         let mut replaced = self.replaced_files().await?;
         let marks = self.mark(now, read_grace).await?;
@@ -68,15 +69,12 @@ impl Collector {
             _ => true,
         });
         let (evidence, _) = self.evidence(&objects, marks).await?;
-        replaced.retain(|path| !self.pins.held_during_pass(path));
+        replaced.retain(|path| !self.pins.held_during_pass(path) && !self.window.keeps(path));
         let mut waiting = 0;
         for object in &mut objects {
             let name = object.path.name();
             let is_replaced = replaced.contains(&object.path);
-            if is_replaced
-                && evidence.reachable.contains(&object.path)
-                && !self.window.need(&object.path)
-            {
+            if is_replaced && evidence.reachable.contains(&object.path) {
                 waiting += object.size;
             }
             let is_dropped = evidence.dropped.contains(&name.collection());

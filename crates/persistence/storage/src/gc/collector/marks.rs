@@ -1,31 +1,15 @@
-//! Finds the objects that the retained manifest versions name, and remembers eight bytes of each.
+//! Finds what the retained manifest versions of all shards need.
 
-use std::{
-    collections::{HashMap, HashSet},
-    hash::{DefaultHasher, Hash, Hasher},
-    time::Duration,
-};
+use std::{collections::HashMap, time::Duration};
 
 use futures::{StreamExt, stream};
-use holdfast_types::{Code, Coded, Lsn, ManifestVersion, ShardId};
+use holdfast_types::{Code, Coded, ManifestVersion, ShardId};
 
 use crate::{
     Manifests, ObjectInfo, ObjectPath, StorageError,
+    history::Needs,
     manifests::{BULK_READS, LoadError},
-    paths,
 };
-
-/// A hash of an object's path. Fingerprints only ever keep objects, so a collision can't delete one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Fingerprint(u64);
-
-impl Fingerprint {
-    pub(super) fn of(path: &ObjectPath) -> Self {
-        let mut hasher = DefaultHasher::new();
-        path.hash(&mut hasher);
-        Self(hasher.finish())
-    }
-}
 
 /// Which manifest versions before the newest a pass retains.
 #[derive(Clone, Copy, Debug)]
@@ -35,28 +19,20 @@ pub(super) struct Retained {
     pub(super) age_max: Duration,
 }
 
-/// The newest manifest of a shard whose retained versions were all read.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Newest {
-    pub(super) version: ManifestVersion,
-    pub(super) covers_lsn: Lsn,
-}
-
 /// The objects that were reachable from any of the pointers that a pass has followed.
 #[derive(Debug)]
 pub(super) struct Marks {
     retained: Retained,
-    /// The marked objects, in ascending order.
-    objects: Vec<Fingerprint>,
-    /// Where each shard's pointer led last, and what is there unless a manifest is damaged.
-    shards: HashMap<ShardId, (ObjectPath, Option<Newest>)>,
+    pub(super) needs: Needs,
+    /// Where each shard's pointer led last, and that version unless a manifest is damaged.
+    shards: HashMap<ShardId, (ObjectPath, Option<ManifestVersion>)>,
 }
 
 impl Marks {
     pub(super) fn new(retained: Retained) -> Self {
         Self {
             retained,
-            objects: Vec::new(),
+            needs: Needs::default(),
             shards: HashMap::new(),
         }
     }
@@ -84,8 +60,8 @@ impl Marks {
         let mut reads = reads.buffer_unordered(BULK_READS).boxed();
         while let Some((shard, path, read)) = reads.next().await {
             let newest = match read {
-                Ok((newest, objects)) => {
-                    self.objects.extend(objects);
+                Ok((newest, needs)) => {
+                    self.needs.merge(needs);
                     Some(newest)
                 }
                 // Without evidence, nothing of this shard is deleted. The other shards need not
@@ -98,17 +74,11 @@ impl Marks {
             };
             self.shards.insert(shard, (path, newest));
         }
-        self.objects.sort_unstable();
-        self.objects.dedup();
         Ok(())
     }
 
-    pub(super) fn contains(&self, path: &ObjectPath) -> bool {
-        self.objects.binary_search(&Fingerprint::of(path)).is_ok()
-    }
-
-    /// The newest manifest of a shard, if all that the shard needs is marked.
-    pub(super) fn newest(&self, shard: ShardId) -> Option<Newest> {
+    /// The newest version of a shard, if all that the shard needs is marked.
+    pub(super) fn newest(&self, shard: ShardId) -> Option<ManifestVersion> {
         self.shards.get(&shard)?.1
     }
 }
@@ -118,19 +88,13 @@ async fn reachable(
     manifests: &Manifests,
     object: ObjectInfo,
     retained: Retained,
-) -> Result<(Newest, HashSet<Fingerprint>), LoadError> {
+) -> Result<(ManifestVersion, Needs), LoadError> {
     let mut manifest = manifests.manifest_in_bulk(&object).await?;
-    let shard = manifest.shard;
-    let newest = Newest {
-        version: manifest.version,
-        covers_lsn: manifest.covers_lsn,
-    };
-    let mut objects = HashSet::from([Fingerprint::of(&object.path)]);
+    let newest = manifest.version;
+    let mut needs = Needs::default();
+    needs.add_manifest(&object.path, &manifest);
+    needs.replay_after(manifest.shard, manifest.covers_lsn);
     for kept in 0.. {
-        objects.extend(manifest.paths().map(Fingerprint::of));
-        for ancestor in manifest.ancestors() {
-            objects.insert(Fingerprint::of(&paths::ancestor(shard, ancestor)));
-        }
         let Some(previous) = manifest.previous.clone() else {
             break;
         };
@@ -146,7 +110,7 @@ async fn reachable(
             Err(LoadError::Storage(StorageError::NotFound { .. })) => break,
             Err(error) => return Err(error),
         };
-        objects.insert(Fingerprint::of(&previous.object.path));
+        needs.add_manifest(&previous.object.path, &manifest);
     }
-    Ok((newest, objects))
+    Ok((newest, needs))
 }

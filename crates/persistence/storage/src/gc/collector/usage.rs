@@ -1,12 +1,18 @@
 //! Measures what the objects of shards are kept for.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use futures::{StreamExt, TryStreamExt};
 use holdfast_types::{Code, Coded, ShardId, Timestamp};
 
-use super::{Collector, listing::all_objects, marks::Fingerprint};
-use crate::{Manifest, ObjectPath, imported, manifests::LoadError, space::Usage};
+use super::{Collector, listing::all_objects};
+use crate::{
+    Manifest, ObjectPath,
+    history::{Fingerprint, Needs},
+    imported,
+    manifests::LoadError,
+    space::Usage,
+};
 
 /// The sizes of the objects of a listing, mostly without their names.
 #[derive(Debug, Default)]
@@ -33,17 +39,17 @@ impl Sizes {
 }
 
 impl Collector {
-    /// Measures the objects of shards by purpose. `window` maps each object that a base needs to
-    /// its size and the timestamp of the last such base; objects that also serve another purpose
-    /// are removed from it. For a bucket, sizes that no manifest records come from the last pass.
+    /// Measures the objects of shards by purpose. Also returns the bytes that only the `window` needs,
+    /// by the last base that needs them. For a bucket, sizes that no manifest records come from the
+    /// last pass.
     ///
     /// # Errors
     /// A store is unreachable.
     pub async fn measure(
         &mut self,
         backups: &[ObjectPath],
-        window: &mut HashMap<ObjectPath, (u64, Timestamp)>,
-    ) -> Result<Usage, LoadError> {
+        window: &Needs,
+    ) -> Result<(Usage, BTreeMap<Timestamp, u64>), LoadError> {
         if self.sizes.is_none() || self.manifests.store().is_local() {
             let mut sizes = Sizes::default();
             let mut listed = all_objects(self.manifests.store());
@@ -84,15 +90,18 @@ impl Collector {
             }
         }
         usage.live = usage.live.saturating_sub(usage.dead_rows);
-        window.retain(|path, _| !live.contains(&Fingerprint::of(path)));
-        let mut counted = live;
-        counted.extend(window.keys().map(Fingerprint::of));
-        for path in backups {
-            usage.backups += window.remove(path).map_or(0, |(size, _)| size);
-        }
-        usage.window = window.values().map(|(size, _)| size).sum();
         let backups: HashSet<_> = backups.iter().map(Fingerprint::of).collect();
-        let replayed = sizes.imported.iter().filter(|path| self.window.need(path));
+        let mut counted = live;
+        let mut by_base: BTreeMap<Timestamp, u64> = BTreeMap::new();
+        for (object, size, last_base) in window.sizes.iter().filter(|it| counted.insert(it.0)) {
+            if backups.contains(object) {
+                usage.backups += size;
+            } else {
+                usage.window += size;
+                *by_base.entry(*last_base).or_default() += size;
+            }
+        }
+        let replayed = sizes.imported.iter().filter(|path| window.keeps(path));
         let replayed: HashSet<_> = replayed.map(Fingerprint::of).collect();
         let listed = sizes.by_shard.values().flatten();
         for (object, size) in listed.filter(|(object, _)| !counted.contains(object)) {
@@ -104,7 +113,7 @@ impl Collector {
                 usage.garbage += size;
             }
         }
-        Ok(usage)
+        Ok((usage, by_base))
     }
 }
 

@@ -15,6 +15,7 @@ use super::{BootstrapError, Recovered, database_of};
 use crate::{
     Digest, Manifest, ObjectInfo, Previous, StorageError,
     codec::{self, Pointer},
+    history::Needs,
     manifests::found::FoundShard,
     paths,
 };
@@ -42,7 +43,7 @@ pub struct LogRemains {
     pub connected: BTreeSet<ShardId>,
     /// What is missing or damaged in the archive that the records come from.
     pub gaps: Vec<String>,
-    /// The files of imports that are in no manifest, as far as their records were read.
+    /// The files of imports, as far as their records were read.
     pub imported: Vec<ObjectInfo>,
 }
 
@@ -215,9 +216,18 @@ impl Recovered {
         &self,
         logs: &BTreeMap<ChannelId, LogRemains>,
     ) -> Result<BTreeMap<CollectionId, String>, StorageError> {
+        let mut needs = Needs::default();
+        for collection in self.catalog().collections() {
+            for shard in collection.shard_ids() {
+                needs.replay_after(shard, self.flushed(shard));
+            }
+        }
         let mut damaged = BTreeMap::new();
         for log in logs.values() {
             for file in &log.imported {
+                if !needs.replays(&file.path) {
+                    continue;
+                }
                 let size = self.store.size(&file.path).await?;
                 if size == Some(file.size) && !self.verifies {
                     continue;

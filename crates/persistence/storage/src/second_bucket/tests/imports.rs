@@ -67,3 +67,27 @@ async fn an_import_without_files_holds_records_up_only_while_its_rows_are_needed
         );
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_unflushed_import_stays_while_its_dropped_collection_can_be_restored() {
+    let mut world = World::new("ours", bucket()).await;
+    let books = world.create("books").await;
+    world.restart().await;
+    let file = paths::segment_file(
+        books,
+        SegmentId(1),
+        imported::epoch(Lsn(0)),
+        0,
+        FileRole::Keys,
+    );
+    world.second().put(&file, "rows".into()).await.unwrap();
+    // The oldest base becomes much younger than the file, and has no manifest of its shard.
+    sleep(RETENTION * 2).await;
+    world.create("other").await;
+    sleep(RETENTION * 2).await;
+    world.drop_collection("books", books).await;
+    sleep(A_WHILE).await;
+    assert!(world.has(&file).await);
+    sleep(RETENTION * 2).await;
+    assert!(!world.has(&file).await);
+}
