@@ -3,9 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
-use holdfast_members::{CoordinatorWatch, Members};
-use holdfast_meta::{Attempt, FormatLevel};
-use holdfast_node_api::calls::Idempotency;
+use holdfast_members::{CoordinatorWatch, Member, Members};
+use holdfast_meta::Attempt;
 use holdfast_node_api::{
     Coordinator, NodeClients,
     calls::{Call, Handle},
@@ -16,13 +15,14 @@ use tokio::time::{Instant, timeout};
 
 use crate::retry::{Retries, RetryTimeout};
 
+mod level_3;
+
 /// How long to retry a coordinator that is reachable but keeps failing a call. It then lacks
 /// something that it needs, so no takeover will help, and the client should learn the cause before
 /// timing out.
 const REFUSED_FOR_MAX: Duration = Duration::from_secs(2);
 /// Timeout for checking that a coordinator is reachable.
 const ANSWER_MAX: Duration = Duration::from_millis(500);
-const OLDER_COORDINATOR: &str = "the answer was lost, and a coordinator of the previous release has taken over: check whether the change was made";
 
 /// The coordinator of this process, while it is the active one. Otherwise every call fails with
 /// `NotOwner`.
@@ -75,28 +75,25 @@ impl CoordinatorRouter {
         }
     }
 
-    /// The active coordinator, and whether its release knows request ids.
-    fn active_coordinator(&self) -> Result<(Arc<dyn Coordinator>, bool), Failure> {
+    /// The process of the active coordinator.
+    fn active_member(&self) -> Result<Member, Failure> {
         let none = |why: &str| Failure::new(Code::NotOwner, why);
         let active = self.active.now();
         let active = active.ok_or_else(|| {
             none("no coordinator is active: start a process with that role if there is none")
         })?;
         let member = self.members.named(&active.node);
-        let member = member.ok_or_else(|| {
+        member.ok_or_else(|| {
             none("the active coordinator has failed, and no other has taken over yet")
-        })?;
-        Ok((
-            self.clients.coordinator(&member.address),
-            member.format_level > FormatLevel::V3.number(),
-        ))
+        })
     }
 
     /// Whether the active coordinator answers.
     async fn is_there(&self) -> bool {
-        let Ok((coordinator, _)) = self.active_coordinator() else {
+        let Ok(member) = self.active_member() else {
             return false;
         };
+        let coordinator = self.clients.coordinator(&member.address);
         let answer = timeout(ANSWER_MAX, coordinator.timestamp()).await;
         matches!(answer, Ok(Ok(_)))
     }
@@ -120,19 +117,11 @@ where
             active.mark_seen();
             let asked = self.active.now();
             let began = Instant::now();
-            let answer = match self.active_coordinator() {
-                // An older coordinator does not deduplicate by request id, so a retry could apply
-                // the change twice.
-                Ok((coordinator, false)) if C::IDEMPOTENCY == Idempotency::ByRequestId => {
-                    if attempt.is_repeat {
-                        return Err(Failure::new(Code::OutcomeUnknown, OLDER_COORDINATOR));
-                    }
-                    match Handle::<C>::handle(&*coordinator, request.clone()).await {
-                        Err(lost) if lost.code == Code::OutcomeUnknown => return Err(lost),
-                        answer => answer,
-                    }
-                }
-                Ok((coordinator, _)) => {
+            let mut idempotency = C::IDEMPOTENCY;
+            let answer = match self.active_member() {
+                Ok(member) => {
+                    idempotency = level_3::idempotency_at(&member, idempotency, attempt)?;
+                    let coordinator = self.clients.coordinator(&member.address);
                     attempt
                         .scope(Handle::<C>::handle(&*coordinator, request.clone()))
                         .await
@@ -143,7 +132,7 @@ where
                 Ok(answer) => return Ok(answer),
                 Err(failure) => failure,
             };
-            if !C::IDEMPOTENCY.allows_retry(&failure) {
+            if !idempotency.allows_retry(&failure) {
                 return Err(retries.final_failure(failure));
             }
             attempt.is_repeat |= failure.code == Code::OutcomeUnknown;

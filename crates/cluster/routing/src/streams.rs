@@ -47,13 +47,11 @@ mod reads;
 mod replicas;
 mod shared_points;
 mod standbys;
+mod writes;
 
 /// How long to keep waiting for a channel's former owner, which knows the outcome of the writes in
 /// flight.
 const FORMER_OWNER_MAX: Duration = Duration::from_millis(100);
-
-/// A write on its way to one node.
-type Writing = BoxFuture<'static, Result<WriteAck, Failure>>;
 
 /// Presents all stream-nodes as a single stream-node, by routing each call to the owners of its
 /// channels.
@@ -147,8 +145,8 @@ impl StreamRouter {
     ) -> Result<T, Failure> {
         let code = match idempotency {
             Idempotency::NoSideEffects => Code::Unavailable,
-            Idempotency::Idempotent => Code::OutcomeUnknown,
-            Idempotency::ByRequestId | Idempotency::NotIdempotent => return answer.await,
+            Idempotency::Idempotent | Idempotency::ByRequestId => Code::OutcomeUnknown,
+            Idempotency::NotIdempotent => return answer.await,
         };
         tokio::select! {
             answer = answer => answer,
@@ -218,8 +216,10 @@ impl StreamRouter {
             };
             // If another owner may have done its part, one owner's refusal must not suggest that
             // the whole call had no effect.
-            if idempotency == Idempotency::NotIdempotent
-                && answered.iter().any(|(_, answer)| may_be_done(answer))
+            if matches!(
+                idempotency,
+                Idempotency::NotIdempotent | Idempotency::ByRequestId
+            ) && answered.iter().any(|(_, answer)| may_be_done(answer))
             {
                 retries.note_effect();
             }
@@ -305,43 +305,6 @@ impl StreamRouter {
         let wanted = all.filter(|shard| shards.contains(*shard)).collect();
         self.call_owners(shards.collection, wanted, idempotency, call)
             .await
-    }
-
-    /// Sends a write to the owner of its channel.
-    async fn send(
-        &self,
-        request: WriteRequest,
-        write: fn(Arc<dyn StreamNode>, WriteRequest) -> Writing,
-    ) -> Result<WriteAck, Failure> {
-        let Some(first) = request.parts.first() else {
-            return Err(Failure::invalid("a write without any part"));
-        };
-        // Without a request id, an owner can't recognise a repeated write.
-        let idempotency = match request.request {
-            Some(_) => Idempotency::Idempotent,
-            None => Idempotency::NotIdempotent,
-        };
-        let acks = self.call_owners(
-            request.collection,
-            vec![first.shard],
-            idempotency,
-            |node, _| write(node, request.clone()),
-        );
-        let ack = acks.await?.pop();
-        let ack = ack.ok_or_else(|| Failure::internal("no owner was asked to write"))?;
-        self.note_write(request.collection, first.shard, ack.ts);
-        Ok(ack)
-    }
-
-    /// Makes later reads through this router see a write.
-    fn note_write(&self, collection: CollectionId, shard: u32, ts: Timestamp) {
-        let snapshot = self.catalog.snapshot();
-        let meta = snapshot.collection(collection);
-        if let Some(channel) = meta.and_then(|meta| meta.shards.get(shard as usize)) {
-            let exists = |id| snapshot.collection(id).is_some();
-            self.standbys.written(*channel, collection, ts, exists);
-        }
-        self.shared_points.forget(collection);
     }
 }
 
@@ -466,15 +429,17 @@ impl StreamNode for StreamRouter {
     }
 
     async fn truncate(&self, shards: Shards) -> Result<Timestamp, Failure> {
-        let timestamps =
-            self.call_owners_of(&shards, calls::Truncate::IDEMPOTENCY, |node, shards| {
-                async move { node.truncate(shards).await }.boxed()
-            });
-        Ok(timestamps
-            .await?
-            .into_iter()
-            .max()
-            .unwrap_or(Timestamp::ZERO))
+        let logged = self.call_owners_of(&shards, calls::Truncate::IDEMPOTENCY, |node, shards| {
+            async move { node.truncate(shards).await }.boxed()
+        });
+        Ok(logged.await?.into_iter().max().unwrap_or_default())
+    }
+
+    async fn truncate_once(&self, shards: Shards, request: u64) -> Result<Timestamp, Failure> {
+        let logged = self.call_owners_of(&shards, Idempotency::ByRequestId, |node, shards| {
+            async move { node.truncate_once(shards, request).await }.boxed()
+        });
+        Ok(logged.await?.into_iter().max().unwrap_or_default())
     }
 
     async fn drop_partition(&self, shards: Shards, partition: PartitionId) -> Result<(), Failure> {

@@ -46,6 +46,8 @@ pub enum Record {
         ts: Timestamp,
         /// The collection.
         collection: CollectionId,
+        /// The request id, if the call may be repeated.
+        request: Option<u64>,
     },
 }
 
@@ -187,13 +189,13 @@ impl Record {
         }
     }
 
-    /// Client and sequence number of the request, if it has them.
+    /// Client and sequence number of the request, if it has them. Truncations have the client 0.
     #[must_use]
     pub fn request(&self) -> Option<(u64, u64)> {
         match self {
             Self::Write(write) => write.request,
             Self::Import(import) => import.request,
-            Self::Truncate { .. } => None,
+            Self::Truncate { request, .. } => request.map(|id| (0, id)),
         }
     }
 
@@ -230,9 +232,14 @@ impl Record {
             pb::record::Body::EncryptedWrite(_) | pb::record::Body::EncryptedImport(_) => {
                 return Err(RecordError::Encrypted);
             }
-            pb::record::Body::Truncate(pb::Truncate { ts, collection }) => Self::Truncate {
+            pb::record::Body::Truncate(pb::Truncate {
+                ts,
+                collection,
+                request,
+            }) => Self::Truncate {
                 ts: Timestamp(ts),
                 collection: CollectionId(collection),
+                request,
             },
             pb::record::Body::DropPartition(pb::DropPartition { ts, collection, .. })
             | pb::record::Body::DropCollection(pb::DropCollection { ts, collection }) => {

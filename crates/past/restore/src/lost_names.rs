@@ -19,7 +19,7 @@ impl RestoreService {
     /// `OutcomeUnknown` if an owner does not answer.
     pub async fn announce_lost_name(&self, id: Option<CollectionId>) -> Result<(), Failure> {
         let snapshot = self.parts.catalog.snapshot();
-        let channels = match id.and_then(|id| snapshot.collection(id)) {
+        let channels = match id.and_then(|id| snapshot.collection_in_any_state(id)) {
             Some(meta) => meta.shards.clone(),
             None => self.parts.channels.now(),
         };
@@ -36,7 +36,7 @@ impl RestoreService {
             Failure::new(
                 Code::OutcomeUnknown,
                 format!(
-                    "the name has moved, but the owner of a channel may not know it yet: {failure}"
+                    "the change is made, but the owner of a channel may not know it yet: {failure}"
                 ),
             )
         })

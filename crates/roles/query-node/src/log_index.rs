@@ -180,6 +180,7 @@ mod tests {
         assert_eq!(range(&index, 2, 11), None);
         assert_eq!(range(&index, 2, 4), Some((4, 10)));
         let truncation = Record::Truncate {
+            request: None,
             ts: Timestamp(1),
             collection: CollectionId(2),
         };

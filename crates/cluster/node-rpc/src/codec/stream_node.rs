@@ -245,6 +245,23 @@ impl WireMessage for Flushed {
     }
 }
 
+impl WireMessage for (Shards, u64) {
+    type Wire = pb::TruncateOnceRequest;
+
+    fn into_wire(self) -> Result<pb::TruncateOnceRequest, Failure> {
+        let (shards, request) = self;
+        Ok(pb::TruncateOnceRequest {
+            shards: Some(shards.into_wire()?),
+            request,
+        })
+    }
+
+    fn from_wire(wire: pb::TruncateOnceRequest) -> Result<Self, Malformed> {
+        let pb::TruncateOnceRequest { shards, request } = wire;
+        Ok((required("shards", shards)?, request))
+    }
+}
+
 impl WireMessage for (Shards, PartitionId) {
     type Wire = pb::DropPartitionRequest;
 

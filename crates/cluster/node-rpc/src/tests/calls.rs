@@ -331,7 +331,7 @@ fn a_call_has_the_idempotency_that_it_declares() {
     use Idempotency::{Idempotent, NoSideEffects, NotIdempotent};
     assert_eq!(coordinator::LoadState::IDEMPOTENCY, NoSideEffects);
     assert_eq!(coordinator::Flush::IDEMPOTENCY, Idempotent);
-    assert_eq!(coordinator::TruncateCollection::IDEMPOTENCY, NotIdempotent);
+    assert_eq!(coordinator::Compact::IDEMPOTENCY, NotIdempotent);
     assert_eq!(
         coordinator::RenameCollection::IDEMPOTENCY,
         Idempotency::ByRequestId

@@ -104,10 +104,11 @@ impl EncodedRecord {
 
     /// The record that removes all rows of a collection written so far.
     #[must_use]
-    pub fn truncate(collection: CollectionId) -> Self {
+    pub fn truncate(collection: CollectionId, request: Option<u64>) -> Self {
         Self::new(pb::record::Body::Truncate(pb::Truncate {
             ts: NO_TIMESTAMP,
             collection: collection.0,
+            request,
         }))
     }
 

@@ -80,11 +80,17 @@ fn every_kind_of_record_survives_the_round_trip() {
     assert_eq!(Record::decode(payload(&parts())).unwrap(), write(parts()));
     let ts = Timestamp(9);
     let collection = CollectionId(-1);
-    let truncation = EncodedRecord::truncate(collection).with_timestamp(ts);
-    assert_eq!(
-        Record::decode(truncation).unwrap(),
-        Record::Truncate { ts, collection }
-    );
+    for request in [None, Some(0), Some(u64::MAX)] {
+        let truncation = EncodedRecord::truncate(collection, request).with_timestamp(ts);
+        assert_eq!(
+            Record::decode(truncation).unwrap(),
+            Record::Truncate {
+                ts,
+                collection,
+                request
+            }
+        );
+    }
 }
 
 #[test]

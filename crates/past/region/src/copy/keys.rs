@@ -7,8 +7,8 @@ use std::{
 
 use bytes::Bytes;
 use holdfast_meta::{
-    Definition, Expect, Txn, TxnOutcome,
-    catalog::{inventory::RecordedChange, recording::decode_timestamp},
+    Definition, DefinitionChange, Expect, Txn, TxnOutcome,
+    catalog::recording::decode_timestamp,
     channels, keyring, keys,
     topology::{Group, Phase, Topology, for_this_site, group_of_key, is_followed},
 };
@@ -105,7 +105,8 @@ impl Copier {
                 self.commit(Txn::new().put(kept, value), allows).await?;
             }
             let ts = changed_at.unwrap_or_default();
-            match change_at(ts, &key, ours.as_ref(), new.as_ref())? {
+            let change = DefinitionChange::between(&key, ours.as_ref(), new.as_ref())?;
+            match change.filter(|it| !only_skips_ids(it)).map(|it| it.at(ts)) {
                 Some(mut change) if ts > copied => {
                     // The base of a restored collection is stored before its definition.
                     if change.is_creation && change.collection.is_some() {
@@ -229,28 +230,15 @@ fn may_replace(key: &str, ours: Option<&Bytes>, new: Option<&Bytes>) -> Result<b
     })
 }
 
-/// The change of a definition that clients see, if any.
-fn change_at(
-    ts: Timestamp,
-    key: &str,
-    ours: Option<&Bytes>,
-    new: Option<&Bytes>,
-) -> Result<Option<RecordedChange>, Failure> {
-    if !key.starts_with(keys::DATABASES) && !key.starts_with(keys::COLLECTIONS) {
-        return Ok(None);
-    }
-    let mut before = Definition::decode(key, ours)?;
-    let after = Definition::decode(key, new)?;
-    // A bootstrap skips field ids at one site, which no client sees and no history records.
-    if let (Some(Definition::Collection(before)), Some(Definition::Collection(after))) =
-        (&mut before, &after)
-    {
-        before.next_field_id = after.next_field_id;
-    }
-    if before == after {
-        return Ok(None);
-    }
-    Ok(RecordedChange::new(ts, before.as_ref(), after.as_ref()))
+/// Whether a change only skips field ids. A bootstrap does that at one site, and no history records it.
+fn only_skips_ids(change: &DefinitionChange) -> bool {
+    let (Some(Definition::Collection(mut before)), Some(Definition::Collection(after))) =
+        (change.before.clone(), &change.after)
+    else {
+        return false;
+    };
+    before.next_field_id = after.next_field_id;
+    before == *after
 }
 
 /// Returns the collection that a key belongs to, if the key is a collection's definition or a

@@ -317,7 +317,10 @@ impl Catalog {
                 .expect_unchanged(&found.name.key, Some(&found.name))
                 .expect_unchanged(&key, Some(&found.version))
                 .delete(&found.name.key);
-            if self.commit_names(put(txn, &key, &meta)?).await? {
+            if self
+                .commit_names(put(noting_move(txn), &key, &meta)?)
+                .await?
+            {
                 return Ok(Some(Arc::new(meta)));
             }
         }

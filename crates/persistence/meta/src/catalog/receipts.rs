@@ -5,11 +5,12 @@
 
 use std::cell::Cell;
 
+use bytes::{Buf, BufMut};
 use futures::future::BoxFuture;
-use holdfast_types::{Code, Failure};
+use holdfast_types::{Code, CollectionId, Failure};
 
 use super::Catalog;
-use crate::{DEFAULT_DATABASE, Expect, Txn, TxnOutcome, envelope, keys};
+use crate::{DEFAULT_DATABASE, Expect, FormatLevel, MetaError, Txn, TxnOutcome, envelope, keys};
 
 tokio::task_local! {
     static ATTEMPT: Attempt;
@@ -78,6 +79,39 @@ impl Catalog {
             return Ok(false);
         }
         changed.map(|()| true)
+    }
+
+    /// Returns the collection and the format level with which the first attempt of a request began.
+    /// A change that has effects before its transaction needs this, because its name may move
+    /// between two attempts. `resolve` is called only if no attempt has begun.
+    ///
+    /// # Errors
+    /// Any error of `resolve` or of the store.
+    pub async fn target_of(
+        &self,
+        request: u64,
+        resolve: impl Fn() -> Result<CollectionId, Failure> + Send + Sync,
+    ) -> Result<(CollectionId, FormatLevel), Failure> {
+        let key = format!("{}.target", keys::receipt(request));
+        loop {
+            if let Some(stored) = self.store.get(&key).await? {
+                let mut payload = envelope::open(&key, &stored.value)?;
+                let damaged = |_| MetaError::damaged(&key, "not the target of a request");
+                let id = payload.try_get_i64_le().map_err(damaged)?;
+                let level = payload.try_get_u32_le().map_err(damaged)?;
+                return Ok((CollectionId(id), FormatLevel::from_number(level)?));
+            }
+            let id = resolve()?;
+            let level = self.snapshot().format_level();
+            let mut payload = id.0.to_le_bytes().to_vec();
+            payload.put_u32_le(level.number());
+            let txn = Txn::new()
+                .expect(&key, Expect::Absent)
+                .put(&key, envelope::seal(&key, &payload));
+            if self.store.txn(txn).await? != TxnOutcome::Failed {
+                return Ok((id, level));
+            }
+        }
     }
 
     /// Deletes the receipts up to a revision, and returns the present revision of the store.

@@ -75,6 +75,40 @@ impl Definition {
     }
 }
 
+impl DefinitionChange {
+    /// Returns what clients see change when the value of any key goes from `old` to `new`. The
+    /// catalog, standby sites and the second bucket all derive their histories with this.
+    ///
+    /// # Errors
+    /// [`MetaError::Damaged`].
+    pub fn between(
+        key: &str,
+        old: Option<&Bytes>,
+        new: Option<&Bytes>,
+    ) -> Result<Option<Self>, MetaError> {
+        if old == new || !is_definition(key) {
+            return Ok(None);
+        }
+        let before = Definition::decode(key, old)?;
+        let after = Definition::decode(key, new)?;
+        Ok((before != after).then(|| Self {
+            stored: (key.to_owned(), old.cloned()),
+            before,
+            after,
+        }))
+    }
+
+    /// Returns the change's entry in the inventory, without a base.
+    ///
+    /// # Panics
+    /// If `before` and `after` are both absent.
+    #[must_use]
+    pub fn at(&self, ts: Timestamp) -> RecordedChange {
+        RecordedChange::new(ts, self.before.as_ref(), self.after.as_ref())
+            .expect("a change has a definition on one side")
+    }
+}
+
 impl Catalog {
     /// Records every later change through this catalog, for as long as the recorder exists.
     pub fn set_recorder(&self, recorder: Weak<dyn ChangeRecorder>) {
@@ -106,10 +140,8 @@ impl Catalog {
             return Ok(txn);
         };
         let mut txn = with_dates(with_timestamp(txn, ts), &changes, ts)?;
-        for DefinitionChange { before, after, .. } in &changes {
-            let Some(mut change) = RecordedChange::new(ts, before.as_ref(), after.as_ref()) else {
-                continue;
-            };
+        for change in &changes {
+            let mut change = change.at(ts);
             if let Some(id) = change.collection.filter(|_| change.is_creation) {
                 let pointers = self.store.range(&keys::manifests(id)).await?;
                 change.has_base = !pointers.items.is_empty();
@@ -124,23 +156,17 @@ impl Catalog {
         written.extend(txn.puts.iter().map(|(key, value)| (key, Some(value))));
         written.extend(txn.deletes.iter().map(|key| (key, None)));
         let mut changes = Vec::new();
+        written.retain(|(key, _)| is_definition(key));
         for (key, value) in written {
-            if !key.starts_with(keys::DATABASES) && !key.starts_with(keys::COLLECTIONS) {
-                continue;
-            }
             let stored = self.store.get(key).await?.map(|found| found.value);
-            let before = Definition::decode(key, stored.as_ref())?;
-            let after = Definition::decode(key, value)?;
-            if before != after {
-                changes.push(DefinitionChange {
-                    stored: (key.clone(), stored),
-                    before,
-                    after,
-                });
-            }
+            changes.extend(DefinitionChange::between(key, stored.as_ref(), value)?);
         }
         Ok(changes)
     }
+}
+
+fn is_definition(key: &str) -> bool {
+    key.starts_with(keys::DATABASES) || key.starts_with(keys::COLLECTIONS)
 }
 
 fn with_dates(mut txn: Txn, changes: &[DefinitionChange], ts: Timestamp) -> Result<Txn, Failure> {

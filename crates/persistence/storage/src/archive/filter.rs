@@ -251,6 +251,7 @@ mod tests {
             let body = Some(Body::Truncate(pb::Truncate {
                 ts: n,
                 collection: 1 + n.cast_signed() % 2,
+                request: None,
             }));
             ArchivedRecord {
                 lsn: Lsn(n),

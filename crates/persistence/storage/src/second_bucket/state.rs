@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use holdfast_meta::{
-    Changes, Definition, Event, Range, catalog::inventory::RecordedChange, envelope, keys,
+    Changes, Definition, DefinitionChange, Event, Range,
+    catalog::{inventory::RecordedChange, recording},
+    envelope, keys,
     topology::Topology,
 };
 use holdfast_types::{ChannelId, CollectionId, Lsn, ShardId, Timestamp};
@@ -248,22 +250,15 @@ impl State {
                     value,
                 });
             }
-            if stored == *value {
+            // A damaged definition is copied as it is, and has no history.
+            let Ok(Some(change)) = DefinitionChange::between(key, stored.as_ref(), value.as_ref())
+            else {
                 continue;
-            }
-            let old = decode(key, stored.as_ref());
-            let new = decode(key, value.as_ref());
-            let subject = match old.as_ref().or(new.as_ref()).filter(|_| old != new) {
-                Some(Definition::Database(database)) => Subject::Database(database.id),
-                Some(Definition::Collection(meta)) => Subject::Collection(meta.id),
-                None => continue,
             };
-            if let (None, Subject::Collection(id)) = (old, subject) {
-                created.push(id);
-            }
-            let kind = Kind::Change(subject);
-            let before = vec![(key.clone(), stored)];
-            puts.history.push((Entry { ts, kind }, before));
+            let recorded = change.at(ts);
+            created.extend(recorded.collection.filter(|_| recorded.is_creation));
+            let kind = Kind::Change(Subject::from(&recorded));
+            puts.history.push((Entry { ts, kind }, vec![change.stored]));
         }
         if puts.history.len() == count {
             return;
@@ -329,7 +324,7 @@ impl State {
             }));
         }
         if let Some(id) = keys::collection_id(key) {
-            match decode(key, value) {
+            match Definition::decode(key, value).ok().flatten() {
                 Some(Definition::Collection(meta)) => self.channels.insert(id, meta.shards),
                 Some(Definition::Database(_)) | None => self.channels.remove(&id),
             };
@@ -430,14 +425,7 @@ pub(crate) fn is_about_first_store(key: &str) -> bool {
     key == FIRST_STORE || key == COMPLETE || key.starts_with(UNRECEIVED)
 }
 
-/// The definition under a key. A damaged one is copied as it is, and has no history.
-fn decode(key: &str, value: Option<&Bytes>) -> Option<Definition> {
-    let is_definition = key.starts_with(keys::DATABASES) || key.starts_with(keys::COLLECTIONS);
-    Definition::decode(key, value.filter(|_| is_definition)).ok()?
-}
-
 /// The timestamp in [`keys::LAST_CHANGE`].
 fn decode_timestamp(value: Option<&Bytes>) -> Option<Timestamp> {
-    let payload = envelope::open(keys::LAST_CHANGE, value?).ok()?;
-    Some(Timestamp(u64::from_le_bytes(*payload.first_chunk()?)))
+    recording::decode_timestamp(Some(value?)).ok()
 }

@@ -11,18 +11,15 @@ use std::{
 
 use futures::future::{join_all, try_join_all};
 use holdfast_meta::CollectionMeta;
-use holdfast_node_api::write::{
-    LoggedWrite, Receipt, ResolvedName, WriteLookup, WritePart, WriteRequest,
-};
-use holdfast_runtime::{MemoryKind, trace_context::child_span};
+use holdfast_node_api::write::{LoggedWrite, Receipt, ResolvedName, WriteLookup, WritePart};
+use holdfast_runtime::MemoryKind;
 use holdfast_types::{ChannelId, Code, Failure, PartitionId, PkList, ShardId, Timestamp};
-use tracing::Instrument;
 
 use super::{
     fingerprint::{Fingerprint, words},
     request::{first_new_key, generated_keys},
     row_router::channels,
-    send::{by_channel, outcome},
+    send::{self, by_channel, outcome, write_request},
 };
 use crate::{Proxy, session::Caller};
 
@@ -168,26 +165,12 @@ impl<'w> Writer<'w> {
         mut found: u64,
     ) -> Result<Written, Failure> {
         let Some(key) = self.key else {
-            let write = |name, parts| {
-                let request = WriteRequest {
-                    collection: self.meta.id,
-                    name,
-                    unchanged_since,
-                    request: Some(self.proxy.next_request()),
-                    parts,
-                };
-                self.proxy
-                    .streams
-                    .write(request)
-                    .instrument(child_span("stream-node: write"))
-            };
-            let acks = self
-                .on_each_channel(parts, |_, name, parts| write(name, parts))
-                .await?;
-            return Ok((
-                outcome(acks.into_iter().map(|ack| ack.map(|ack| ack.ts)))?,
-                found,
-            ));
+            let written = self.on_each_channel(parts, |_, name, parts| {
+                let id = self.proxy.next_request();
+                let request = write_request(self.meta, name, parts, unchanged_since, id);
+                send::write(self.proxy, request)
+            });
+            return Ok((outcome(written.await?.into_iter())?, found));
         };
         let write = move |channel, name, parts| async move {
             match self.earlier.get(&channel) {
@@ -312,13 +295,7 @@ impl<'w> Writer<'w> {
         unchanged_since: Option<Timestamp>,
         found: u64,
     ) -> Result<LoggedWrite, Failure> {
-        let request = WriteRequest {
-            name,
-            collection: self.meta.id,
-            unchanged_since,
-            request: Some(key.request),
-            parts,
-        };
+        let request = write_request(self.meta, name, parts, unchanged_since, key.request);
         let receipt = Receipt {
             fingerprint: key.fingerprint,
             first_key: self.first_key.load(Relaxed),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use futures::future::join_all;
 use holdfast_meta::CollectionMeta;
-use holdfast_node_api::write::{WritePart, WriteRequest};
+use holdfast_node_api::write::{ResolvedName, WritePart, WriteRequest};
 use holdfast_runtime::trace_context::child_span;
 use holdfast_types::{ChannelId, Code, Failure, Timestamp};
 use tracing::Instrument;
@@ -39,19 +39,36 @@ pub(crate) async fn send_as(
     request: impl Fn() -> (u64, u64),
 ) -> Result<Timestamp, Failure> {
     let writes = by_channel(meta, parts)?.into_values().map(|parts| {
-        proxy
-            .streams
-            .write(WriteRequest {
-                name: None,
-                collection: meta.id,
-                unchanged_since,
-                request: Some(request()),
-                parts,
-            })
-            .instrument(child_span("stream-node: write"))
+        write(
+            proxy,
+            write_request(meta, None, parts, unchanged_since, request()),
+        )
     });
-    let acks = join_all(writes).await.into_iter();
-    outcome(acks.map(|ack| ack.map(|ack| ack.ts)))
+    outcome(join_all(writes).await.into_iter())
+}
+
+/// Builds the request for the parts of one channel.
+pub(super) fn write_request(
+    meta: &CollectionMeta,
+    name: Option<ResolvedName>,
+    parts: Vec<WritePart>,
+    unchanged_since: Option<Timestamp>,
+    id: (u64, u64),
+) -> WriteRequest {
+    WriteRequest {
+        collection: meta.id,
+        name,
+        unchanged_since,
+        request: Some(id),
+        parts,
+    }
+}
+
+/// Sends a request to the owner of its channel, and returns the timestamp of the write.
+pub(super) async fn write(proxy: &Proxy, request: WriteRequest) -> Result<Timestamp, Failure> {
+    let writing = proxy.streams.write(request);
+    let ack = writing.instrument(child_span("stream-node: write")).await?;
+    Ok(ack.ts)
 }
 
 /// The parts of a write for each of its channels.

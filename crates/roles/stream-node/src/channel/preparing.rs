@@ -248,12 +248,14 @@ impl Channel {
     pub(crate) async fn truncate(
         self: &Arc<Self>,
         collection: CollectionId,
+        request: Option<u64>,
     ) -> Result<WriteAck, Failure> {
         let record = Record::Truncate {
             ts: Timestamp::ZERO,
             collection,
+            request,
         };
-        self.append_alone(record, EncodedRecord::truncate(collection))
+        self.append_alone(record, EncodedRecord::truncate(collection, request))
             .await
     }
 

@@ -233,7 +233,7 @@ impl ChannelState {
                 self.apply_import(catalog, lsn, import, memory, ids)?;
                 Ok(ts)
             }
-            Record::Truncate { ts, collection } => {
+            Record::Truncate { ts, collection, .. } => {
                 // A branch has rows in shards that no record has named yet.
                 if let Some(meta) = catalog.collection(collection) {
                     for (id, &channel) in meta.shard_ids().zip(&meta.shards) {

@@ -168,34 +168,11 @@ impl StreamNode for StreamNodeService {
     }
 
     async fn truncate(&self, shards: Shards) -> Result<Timestamp, Failure> {
-        let collection = shards.collection;
-        let meta = self.meta(collection, |_| true).await?;
-        for (index, id) in Self::requested(&meta, &shards) {
-            // A shard without writes since the start may still have segments in its manifest.
-            let owned = self.owned_channel(id)?;
-            let shard = owned.channel.state.shard_of(&meta, index)?;
-            shard.check_unlocked()?;
-        }
-        // Any other code says that nothing was done, and may have the call sent again.
-        let unfinished = |what: &str, failure: Failure| {
-            Failure::new(Code::OutcomeUnknown, format!("{what}: {failure}"))
-        };
-        let mut ts = Timestamp::ZERO;
-        for (done, owned) in self.channels_of(&meta, &shards)?.iter().enumerate() {
-            let truncating = async {
-                let term = owned.channel.admit().await?;
-                let ack = owned.channel.truncate(collection).await?;
-                owned.channel.acknowledge(term, ack).await
-            };
-            let ack = truncating.await.map_err(|failure| match done {
-                0 => failure,
-                _ => unfinished("the rows of some shards are removed", failure),
-            })?;
-            ts = ts.max(ack.ts);
-        }
-        let flushed = self.flush(shards).await;
-        flushed.map_err(|it| unfinished("the rows are removed, but their files are not", it))?;
-        Ok(ts)
+        self.truncate_shards(shards, None).await
+    }
+
+    async fn truncate_once(&self, shards: Shards, request: u64) -> Result<Timestamp, Failure> {
+        self.truncate_shards(shards, Some(request)).await
     }
 
     async fn drop_partition(&self, shards: Shards, partition: PartitionId) -> Result<(), Failure> {

@@ -25,6 +25,10 @@ impl StreamNodeService {
         let collection = meta.id;
         let is_followed = channels.iter().any(|owned| owned.channel.is_followed());
         self.check_complete(meta)?;
+        // The answer brings the proxy's catalog up to this node's, and so shows it a moved name.
+        for owned in channels {
+            self.current_names(owned)?;
+        }
         if let Guarantee::Exactly(at) = guarantee {
             let catalog = self.node.components.catalog.snapshot();
             catalog.check_complete_at(meta, at)?;

@@ -1,7 +1,9 @@
-//! The writes of proxies, with and without an idempotency key.
+//! Truncations, and the writes of proxies with and without an idempotency key.
+
+use std::sync::Arc;
 
 use holdfast_history::knows_rows;
-use holdfast_meta::CollectionMeta;
+use holdfast_meta::{CatalogSnapshot, CollectionMeta};
 use holdfast_node_api::write::ResolvedName;
 use holdfast_node_api::{
     StreamNode,
@@ -9,9 +11,10 @@ use holdfast_node_api::{
     stream_node::Shards,
     write::{LoggedWrite, Receipt, WriteAck, WriteLookup, WriteRequest},
 };
-use holdfast_types::{Code, CollectionId, Failure, ShardId};
+use holdfast_types::{Code, Failure, ShardId, Timestamp};
 
 use super::StreamNodeService;
+use crate::supervisor::OwnedChannel;
 
 impl StreamNodeService {
     pub(super) async fn write_rows(
@@ -36,8 +39,9 @@ impl StreamNodeService {
                 "all parts of a write must be on one channel",
             ));
         }
-        if let Some(name) = &request.name {
-            self.check_name(meta.id, name, owned.channel.claim.name_moved)?;
+        if let Some(ResolvedName { database, name }) = &request.name {
+            self.current_names(&owned)?
+                .require_name(meta.id, *database, name)?;
         }
         let term = owned.channel.admit().await?;
         let ack = owned
@@ -60,21 +64,56 @@ impl StreamNodeService {
         owned.channel.acknowledge(term, ack).await
     }
 
-    /// Refuses a write whose proxy has resolved its name with an outdated catalog.
-    fn check_name(
+    /// Returns this node's catalog, provided that it has every move of a name that was acknowledged
+    /// before the node took the channel over. The coordinator announces later moves.
+    pub(super) fn current_names(
         &self,
-        id: CollectionId,
-        ResolvedName { database, name }: &ResolvedName,
-        last_move: u64,
-    ) -> Result<(), Failure> {
+        owned: &OwnedChannel,
+    ) -> Result<Arc<CatalogSnapshot>, Failure> {
         let snapshot = self.node.components.catalog.snapshot();
-        if snapshot.revision() < last_move {
+        if snapshot.revision() < owned.channel.claim.name_moved {
             return Err(Failure::new(
                 Code::Unavailable,
                 "the catalog of the channel's new owner is behind: check whether that node can reach the metadata store",
             ));
         }
-        snapshot.require_name(id, *database, name)
+        Ok(snapshot)
+    }
+
+    /// Logs a truncation on each channel that lacks one with this request id, and flushes the shards.
+    pub(super) async fn truncate_shards(
+        &self,
+        shards: Shards,
+        request: Option<u64>,
+    ) -> Result<Timestamp, Failure> {
+        let collection = shards.collection;
+        let meta = self.meta(collection, |_| true).await?;
+        for (index, id) in Self::requested(&meta, &shards) {
+            // A shard without writes since the start may still have segments in its manifest.
+            let owned = self.owned_channel(id)?;
+            let shard = owned.channel.state.shard_of(&meta, index)?;
+            shard.check_unlocked()?;
+        }
+        // Any other code says that nothing was done, and may have the call sent again.
+        let unfinished = |what: &str, failure: Failure| {
+            Failure::new(Code::OutcomeUnknown, format!("{what}: {failure}"))
+        };
+        let mut ts = Timestamp::ZERO;
+        for (done, owned) in self.channels_of(&meta, &shards)?.iter().enumerate() {
+            let truncating = async {
+                let term = owned.channel.admit().await?;
+                let ack = owned.channel.truncate(collection, request).await?;
+                owned.channel.acknowledge(term, ack).await
+            };
+            let ack = truncating.await.map_err(|failure| match done {
+                0 => failure,
+                _ => unfinished("the rows of some shards are removed", failure),
+            })?;
+            ts = ts.max(ack.ts);
+        }
+        let flushed = self.flush(shards).await;
+        flushed.map_err(|it| unfinished("the rows are removed, but their files are not", it))?;
+        Ok(ts)
     }
 
     pub(super) async fn write_with_receipt(

@@ -168,7 +168,8 @@ async fn the_number_of_keys_grows_with_collections_and_nothing_else() {
             .await
             .unwrap();
     }
-    assert_eq!(store.range("").await.unwrap().items.len(), before + 1);
+    // The mark of moved names stays too.
+    assert_eq!(store.range("").await.unwrap().items.len(), before + 2);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
