@@ -13,11 +13,13 @@ use std::time::Duration;
 use anyhow::Context;
 use holdfast_admin::text::backups as backup_text;
 use holdfast_backup::Progress;
-use holdfast_recovery::backups as local;
-use holdfast_types::backup::{
-    BackupName, BackupProgress, BackupReport, BackupScope, BackupTask, Branch, EarlierState,
-    Restore, RestoreAt, RestoreNamespace, RestoreRows, UndoDelete,
+use holdfast_proto::backup::{
+    BackupName, BackupReport, BackupScope, BackupTask, Branch, EarlierState, GetHistory,
+    ListBackups, ListDropped, Restore, RestoreAt, RestoreDropped, RestoreNamespace, RestoreRows,
+    UndoDelete, UndoRestore, logins_from_wire,
 };
+use holdfast_recovery::backups as local;
+use holdfast_types::backup::BackupProgress;
 
 use crate::{
     Host,
@@ -49,14 +51,14 @@ pub(crate) async fn backup(
         BackupCommand::Schedule { command } => {
             return Ok((schedules::run(flags, command).await?, Ok(())));
         }
-        BackupCommand::List { location, from, .. } => BackupTask::List {
+        BackupCommand::List { location, from, .. } => BackupTask::List(ListBackups {
             location: location.or(from).unwrap_or_default(),
             name: None,
-        },
+        }),
         BackupCommand::Show { backup, .. } => {
             let BackupName { location, name } = backup.resolve()?;
             let name = Some(name);
-            BackupTask::List { location, name }
+            BackupTask::List(ListBackups { location, name })
         }
         BackupCommand::Verify {
             backup, restore, ..
@@ -114,7 +116,7 @@ pub(crate) async fn restore(
                 database,
                 collection,
                 namespace,
-                id,
+                id: id.to_string(),
                 is_dry_run: dry_run,
                 bytes_per_second: None,
             })
@@ -134,7 +136,7 @@ pub(crate) async fn restore(
                 collection,
                 namespace,
                 filter,
-                at,
+                at: at.0,
                 is_dry_run: dry_run,
                 bytes_per_second: None,
             })
@@ -149,12 +151,12 @@ pub(crate) async fn restore(
             let (database, collection) = one_collection(collection)?;
             let from = from
                 .map(EarlierState::Backup)
-                .or(at.map(EarlierState::Moment));
+                .or(at.map(|at| EarlierState::At(at.0)));
             BackupTask::RestoreNamespace(RestoreNamespace {
                 database,
                 collection,
                 namespace,
-                from: from.context("a restore takes either --from or --at")?,
+                from: Some(from.context("a restore takes either --from or --at")?),
                 is_dry_run: dry_run,
                 bytes_per_second: None,
             })
@@ -163,9 +165,9 @@ pub(crate) async fn restore(
             list: true,
             database,
             ..
-        } => BackupTask::ListDropped {
-            database: database.map(|scope| scope.names().0.to_owned()),
-        },
+        } => BackupTask::ListDropped(ListDropped {
+            database: database.map(|scope| scope.database).unwrap_or_default(),
+        }),
         RestoreCommand::Dropped {
             list: false,
             collection,
@@ -181,22 +183,24 @@ pub(crate) async fn restore(
                 }
                 (_, to) => (to, None),
             };
-            BackupTask::RestoreDropped {
-                scope: collection
-                    .or(database)
-                    .context("name a collection, or a --database")?,
+            BackupTask::RestoreDropped(RestoreDropped {
+                scope: Some(
+                    collection
+                        .or(database)
+                        .context("name a collection, or a --database")?,
+                ),
                 partition,
                 to_database: to_database.map(str::to_owned),
                 to_collection: to_collection.map(str::to_owned),
                 drops_ttl: ttl.drop_ttl,
-            }
+            })
         }
         RestoreCommand::Undo { collection } => {
             let (database, collection) = one_collection(collection)?;
-            BackupTask::Undo {
+            BackupTask::Undo(UndoRestore {
                 database,
                 collection,
-            }
+            })
         }
     };
     run(host, flags, None, task).await
@@ -209,11 +213,11 @@ pub(crate) async fn history(
     history: HistoryFlags,
 ) -> anyhow::Result<(String, anyhow::Result<()>)> {
     let (database, collection) = one_collection(history.collection)?;
-    let task = BackupTask::History {
+    let task = BackupTask::History(GetHistory {
         database,
         collection,
-        deletes_since: history.deletes_since,
-    };
+        deletes_since: history.deletes_since.0,
+    });
     run(host, flags, None, task).await
 }
 
@@ -230,7 +234,7 @@ pub(crate) async fn branch(
         to_collection: to_collection.to_owned(),
         database,
         collection,
-        at: branch.at,
+        at: branch.at.map(|at| at.0),
         drops_ttl: branch.ttl.drop_ttl,
     });
     run(host, flags, None, task).await
@@ -250,7 +254,7 @@ fn restore_task(
 ) -> anyhow::Result<BackupTask> {
     Ok(match (from, at) {
         (Some(backup), None) => BackupTask::Restore(Restore {
-            backup,
+            backup: Some(backup),
             scope,
             to_database,
             to_collection,
@@ -259,7 +263,7 @@ fn restore_task(
             drops_ttl: ttl.drop_ttl,
         }),
         (None, Some(at)) => BackupTask::RestoreAt(RestoreAt {
-            at,
+            at: at.0,
             scope,
             to_database,
             to_collection,
@@ -271,15 +275,13 @@ fn restore_task(
 
 /// Returns the database and name of the collection that `scope` selects.
 fn one_collection(scope: BackupScope) -> anyhow::Result<(String, String)> {
-    match scope {
-        BackupScope::Collection {
-            database,
-            collection,
-        } => Ok((database, collection)),
-        BackupScope::Database(database) => {
-            anyhow::bail!("{database} is a database: name one of its collections")
-        }
-    }
+    let BackupScope {
+        database,
+        collection,
+    } = scope;
+    let collection = collection
+        .with_context(|| format!("{database} is a database: name one of its collections"))?;
+    Ok((database, collection))
 }
 
 /// Runs a backup or restore task, and returns its output and outcome. `local` is given for tasks
@@ -309,7 +311,7 @@ async fn run(
         },
     };
     if matches!(&task, BackupTask::Restore(restore) if restore.with_users)
-        && report.source_logins.is_none()
+        && logins_from_wire(report.source_logins).is_none()
     {
         let older = "the server is of an earlier release, which restores no users";
         report.notes.push(older.to_owned());

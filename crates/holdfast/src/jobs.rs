@@ -8,10 +8,10 @@ use holdfast_admin::text::Table;
 use holdfast_admin::text::backups as backup_text;
 use holdfast_proto::{
     admin::{JobId, JobInfo, ListJobs, method},
-    backup,
+    backup::{self, BackupOutcome},
 };
 use holdfast_runtime::escape::one_line;
-use holdfast_types::{Timestamp, backup::BackupOutcome};
+use holdfast_types::Timestamp;
 use serde_json::{Value, json};
 
 use crate::cli::RemoteFlags;
@@ -104,16 +104,14 @@ fn show(mut job: JobInfo, as_json: bool) -> anyhow::Result<String> {
     let mut json = to_json(&job);
     let mut detail = one_line(&job.detail).into_owned();
     if let (Some(task), Some(state)) = (job.task.take(), job.backup.take()) {
-        let state = backup::job_from_wire(state);
+        let progress = state.progress();
         match state.outcome {
             Some(BackupOutcome::Done(report)) => {
-                text +=
-                    &backup_text::text(&backup::task_from_wire(task)?, &report, &state.progress);
-                json["report"] =
-                    serde_json::from_str(&backup_text::json(&report, &state.progress))?;
+                text += &backup_text::text(&backup::task_from_wire(task)?, &report, &progress);
+                json["report"] = serde_json::from_str(&backup_text::json(&report, &progress))?;
             }
-            None if state.progress.bytes > 0 => detail = backup_text::progress(&state.progress),
-            None | Some(BackupOutcome::Failed { .. }) => {}
+            None if progress.bytes > 0 => detail = backup_text::progress(&progress),
+            None | Some(BackupOutcome::Failed(_)) => {}
         }
     }
     if !detail.is_empty() {

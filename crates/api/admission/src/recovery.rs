@@ -2,10 +2,8 @@
 
 use holdfast_access::{Place, Principal, Privilege, privilege::ANY};
 use holdfast_meta::CatalogSnapshot;
-use holdfast_types::{
-    DatabaseId,
-    backup::{BackupReport, BackupScope, BackupTask, EarlierState},
-};
+use holdfast_proto::backup::{BackupReport, BackupScope, BackupTask, EarlierState};
+use holdfast_types::DatabaseId;
 
 /// Whether a user without the role `admin` may follow or cancel a task. To start it, they must also
 /// pass [`allows_database`] for each database that its rows come from.
@@ -14,37 +12,33 @@ pub fn allows_task(catalog: &CatalogSnapshot, who: &Principal, task: &BackupTask
     // A restore would create a database that does not exist.
     let allows = |name: &str| allows_database(who, name) && catalog.database(name).is_ok();
     let restores = |from: Option<&BackupScope>, to: Option<&str>| {
-        from.is_some_and(|from| allows(from.names().0)) && to.is_none_or(allows)
+        from.is_some_and(|from| allows(&from.database)) && to.is_none_or(allows)
     };
     match task {
         // Allow only the server's own store and configured locations, because the server reads with
         // its own credentials.
         BackupTask::Restore(it) => {
             !it.with_users
-                && !it.backup.location.contains('/')
+                && !it.backup().location.contains('/')
                 && restores(it.scope.as_ref(), it.to_database.as_deref())
         }
         BackupTask::RestoreAt(it) => restores(it.scope.as_ref(), it.to_database.as_deref()),
-        BackupTask::RestoreDropped {
-            scope, to_database, ..
-        } => restores(Some(scope), to_database.as_deref()),
+        BackupTask::RestoreDropped(it) => restores(it.scope.as_ref(), it.to_database.as_deref()),
         BackupTask::Branch(it) => allows(&it.database) && allows(&it.to_database),
         BackupTask::RestoreRows(it) => allows(&it.database),
         BackupTask::RestoreNamespace(it) => {
             allows(&it.database)
-                && !matches!(&it.from, EarlierState::Backup(from) if from.location.contains('/'))
+                && !matches!(&it.from, Some(EarlierState::Backup(from)) if from.location.contains('/'))
         }
         BackupTask::UndoDelete(it) => allows(&it.database),
-        BackupTask::Undo { database, .. }
-        | BackupTask::History { database, .. }
-        | BackupTask::ListDropped {
-            database: Some(database),
-        } => allows(database),
-        BackupTask::ListDropped { database: None } => {
-            catalog.databases().any(|it| allows(&it.name))
-        }
+        BackupTask::Undo(it) => allows(&it.database),
+        BackupTask::History(it) => allows(&it.database),
+        BackupTask::ListDropped(list) => match list.only() {
+            Some(database) => allows(database),
+            None => catalog.databases().any(|it| allows(&it.name)),
+        },
         BackupTask::Create(_)
-        | BackupTask::List { .. }
+        | BackupTask::List(_)
         | BackupTask::Verify(_)
         | BackupTask::VerifyByRestore(_)
         | BackupTask::Delete(_)
@@ -64,11 +58,16 @@ pub fn hide_others(catalog: &CatalogSnapshot, who: &Principal, report: &mut Back
     let shows = |id: DatabaseId| {
         allows_database(who, catalog.database_by_id(id).map_or(ANY, |it| &it.name))
     };
-    report.dropped.retain(|it| shows(it.database_id));
+    report
+        .dropped
+        .retain(|it| shows(DatabaseId(it.database_id)));
     if let Some(history) = &mut report.history
-        && let Some(last) = history.events.iter().rposition(|it| !shows(it.database))
+        && let Some(last) = history
+            .events
+            .iter()
+            .rposition(|it| !shows(DatabaseId(it.database_id)))
     {
-        history.from = history.events[last].ts;
+        history.from = history.events[last].timestamp;
         history.events.drain(..=last);
         report
             .notes

@@ -24,12 +24,6 @@ impl Header {
         Self { key, salt }
     }
 
-    /// Whether the bytes begin like a ciphertext.
-    #[must_use]
-    pub fn is_at_start_of(bytes: &[u8]) -> bool {
-        bytes.starts_with(MAGIC)
-    }
-
     /// Parses the header at the start of `bytes`.
     ///
     /// # Errors

@@ -1,5 +1,5 @@
 //! Generated messages that are stored. Only the codecs of the log, the catalog, the manifests and
-//! the backups use them.
+//! the backups use them, apart from a few plain records that those crates export as they are.
 #![expect(
     missing_docs,
     clippy::module_inception,

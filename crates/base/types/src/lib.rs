@@ -22,7 +22,7 @@
 //! | [`plural`]          | a number with its noun, for messages                         |
 //! | [`name`]            | the characters that names may contain                        |
 //! | [`failure`]         | what went wrong, in terms of what the caller can do about it |
-//! | [`backup`]          | what is asked and answered about backups                     |
+//! | [`backup`]          | ids of deletes, and the progress of a backup task            |
 
 pub mod backup;
 pub mod bm25;

@@ -4,8 +4,9 @@ use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use futures::FutureExt;
 use holdfast_meta::{Catalog, Job, JobState};
+use holdfast_proto::backup::BackupJob;
 use holdfast_runtime::{Backoff, Clock, Shutdown};
-use holdfast_types::{Code, Failure, backup::BackupJob};
+use holdfast_types::{Code, Failure};
 use tokio::sync::{Mutex, MutexGuard};
 
 use crate::{

@@ -9,8 +9,9 @@ use std::{
 use async_trait::async_trait;
 use futures::StreamExt;
 use holdfast_meta::{Catalog, Job, Work};
+use holdfast_proto::backup::BackupJob;
 use holdfast_runtime::{Clock, Shutdown};
-use holdfast_types::{Code, Failure, backup::BackupJob};
+use holdfast_types::{Code, Failure};
 use tokio::{sync::Notify, task::JoinSet};
 
 use crate::{

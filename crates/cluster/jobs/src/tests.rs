@@ -4,8 +4,9 @@ use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use holdfast_meta::{Catalog, Compaction, Job, JobState, MemoryStore, Work};
+use holdfast_proto::backup::BackupJob;
 use holdfast_runtime::{Clock, ManualClock, Shutdown};
-use holdfast_types::{Code, CollectionId, Failure, Timestamp, backup::BackupJob};
+use holdfast_types::{Code, CollectionId, Failure, Timestamp};
 use parking_lot::Mutex;
 use tokio::{sync::Semaphore, task::JoinHandle};
 

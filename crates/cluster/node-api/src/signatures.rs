@@ -3,11 +3,13 @@
 
 pub use arrow_array::RecordBatch;
 pub use async_trait::async_trait;
-pub use holdfast_proto::internal::node as pb;
+pub use holdfast_proto::{
+    backup::{BackupJob, BackupTask},
+    internal::node as pb,
+};
 pub use holdfast_types::{
     ChannelId, CollectionId, Failure, FieldId, FieldSchema, ManifestVersion, Namespace,
     PartitionId, PkList, Timestamp,
-    backup::{BackupJob, BackupJobRequest, BackupTask},
 };
 
 pub use crate::{

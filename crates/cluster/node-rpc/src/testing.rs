@@ -13,11 +13,11 @@ use holdfast_node_api::{
     worker::{Compacted, CompactionJob, IndexJob, JobOutcome},
     write::WriteRequest,
 };
+use holdfast_proto::backup::{BackupJob, BackupTask};
 use holdfast_runtime::steady_clock::Reading;
 use holdfast_segment::Rows;
 use holdfast_types::{
     ChannelId, CollectionId, FieldSchema, ManifestVersion, PartitionId, Timestamp,
-    backup::{BackupJob, BackupJobRequest, BackupTask},
 };
 use prost::Message;
 
@@ -77,7 +77,6 @@ pub const DECODERS: &[fn(&[u8]) -> bool] = &[
     read::<(Shards, Timestamp)>,
     read::<Vec<ExportedShard>>,
     read::<BackupTask>,
-    read::<BackupJobRequest>,
     read::<BackupJob>,
     read::<Reading>,
     read::<NodeSort>,

@@ -11,9 +11,9 @@ use holdfast_admin::text::backups as backup_text;
 use holdfast_client::Client;
 use holdfast_proto::{
     admin::{JobId, method},
-    backup,
+    backup::{self, BackupJob, BackupOutcome, BackupReport, BackupTask, Problem},
 };
-use holdfast_types::backup::{BackupJob, BackupOutcome, BackupProgress, BackupReport, BackupTask};
+use holdfast_types::backup::BackupProgress;
 use tonic::{Code, Status};
 
 use crate::{Host, cli::RemoteFlags};
@@ -33,24 +33,21 @@ pub(super) async fn run(
 ) -> anyhow::Result<(BackupReport, BackupProgress)> {
     let client = flags.connect().await?;
     let start = || client.call(method::BACKUPS_START, backup::task_to_wire(task.clone()));
-    let mut job = backup::job_from_wire(start().await?);
+    let mut job = start().await?;
     let mut pause = ASK_FIRST;
     let mut line = ProgressLine::default();
     let mut cancelled = host.ctrl_c();
     let mut is_cancelled = false;
     loop {
-        let BackupJob {
-            id,
-            progress,
-            outcome,
-        } = job;
-        match outcome {
+        let id = job.id;
+        let progress = job.progress();
+        match job.outcome {
             None => line.show(&progress),
             Some(outcome) => {
                 line.clear();
                 return match outcome {
                     BackupOutcome::Done(report) => Ok((report, progress)),
-                    BackupOutcome::Failed { message, .. } => bail!("{message}"),
+                    BackupOutcome::Failed(Problem { message, .. }) => bail!("{message}"),
                 };
             }
         }
@@ -64,7 +61,7 @@ pub(super) async fn run(
             Err(lost) if is_unknown(&lost) && !is_cancelled && can_repeat(&task) => {
                 line.clear();
                 line.write("another coordinator has taken over, and goes on with the task\n");
-                backup::job_from_wire(start().await?)
+                start().await?
             }
             answer => answer.map_err(|lost| {
                 anyhow::anyhow!("the server took the task, and then: {}", lost.message())
@@ -82,22 +79,22 @@ fn is_unknown(lost: &Status) -> bool {
 fn can_repeat(task: &BackupTask) -> bool {
     match task {
         BackupTask::Create(_)
-        | BackupTask::List { .. }
+        | BackupTask::List(_)
         | BackupTask::Verify(_)
         | BackupTask::VerifyByRestore(_)
         | BackupTask::RestoreRows(_)
         | BackupTask::RestoreNamespace(_)
         | BackupTask::UndoDelete(_)
-        | BackupTask::ListDropped { .. }
+        | BackupTask::ListDropped(_)
         | BackupTask::CreateSnapshot(_)
-        | BackupTask::History { .. }
+        | BackupTask::History(_)
         | BackupTask::Delete(_) => true,
         BackupTask::Restore(_)
         | BackupTask::Branch(_)
         | BackupTask::RestoreAt(_)
         | BackupTask::RestoreSnapshot(_)
-        | BackupTask::RestoreDropped { .. }
-        | BackupTask::Undo { .. } => false,
+        | BackupTask::RestoreDropped(_)
+        | BackupTask::Undo(_) => false,
     }
 }
 
@@ -122,12 +119,11 @@ async fn ask(client: &Client, id: u64, cancel: bool) -> Result<BackupJob, Status
         }
     };
     let answer = tokio::time::timeout(SILENCE_MAX, asking).await;
-    let answer = answer.unwrap_or_else(|_| {
+    answer.unwrap_or_else(|_| {
         Err(Status::unavailable(format!(
             "it does not answer any more: the job goes on when it is back, and `holdfast jobs show {id}` has the outcome"
         )))
-    });
-    answer.map(backup::job_from_wire)
+    })
 }
 
 /// A line on standard error that is updated in place, if that is a terminal.

@@ -6,13 +6,9 @@ use anyhow::{bail, ensure};
 use clap::{ArgGroup, Args, Subcommand};
 use holdfast_admin::text::Table;
 use holdfast_meta::{Retention, Timing};
-use holdfast_proto::{
-    admin::{self as pb, method},
-    backup,
-};
+use holdfast_proto::admin::{self as pb, method};
 use holdfast_runtime::escape::one_line;
 use holdfast_storage_s3::{Provider, storage_class};
-use holdfast_types::backup::BackupTask;
 use humantime_serde::re::humantime::{format_duration, parse_duration};
 use serde_json::json;
 
@@ -112,19 +108,17 @@ fn to_wire(add: AddFlags) -> anyhow::Result<pb::Schedule> {
     );
     let template = add.create.named(add.name)?;
     // Only the server knows the provider of a named location.
-    let provider = Provider::of_url(&template.backup.location);
+    let provider = Provider::of_url(&template.backup().location);
     let providers = provider.map_or(Provider::ALL.to_vec(), |(provider, _)| vec![provider]);
     let find = |name: String| storage_class::find(&name, &providers);
     let class = add.storage_class.map(find).transpose();
     let class = class.map_err(anyhow::Error::msg)?.unwrap_or_default();
-    let task = backup::task_to_wire(BackupTask::Create(template));
-    let (Some(pb::task::Task::Create(create)), Some(when)) = (task.task, add.every.or(add.cron))
-    else {
+    let Some(when) = add.every.or(add.cron) else {
         bail!("a schedule needs --every or --cron");
     };
     let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     Ok(pb::Schedule {
-        create: Some(create),
+        create: Some(template),
         when: when.to_string(),
         keep: add.keep.unwrap_or_default().to_string(),
         trial_every_ms: ms(add.trial_every.unwrap_or_default()),

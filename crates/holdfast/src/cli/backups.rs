@@ -5,11 +5,9 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use holdfast_client::{Address, Client};
 use holdfast_meta::DEFAULT_DATABASE;
+use holdfast_proto::backup::{BackupName, BackupScope, NewBackup};
 use holdfast_runtime::{Clock, SystemClock};
-use holdfast_types::{
-    Timestamp,
-    backup::{BackupName, BackupScope, DeleteId, NewBackup},
-};
+use holdfast_types::{Timestamp, backup::DeleteId};
 
 use crate::backups::schedules::ScheduleCommand;
 
@@ -170,7 +168,7 @@ impl CreateFlags {
             "--full needs a location: give LOCATION/NAME, or --to"
         );
         Ok(NewBackup {
-            backup,
+            backup: Some(backup),
             with_users: !self.no_users && self.collection.is_empty() && self.database.is_empty(),
             is_full: self.full,
             scopes: self.collection.into_iter().chain(self.database).collect(),
@@ -428,10 +426,10 @@ fn parse_collection(text: &str) -> Result<BackupScope, &'static str> {
     if name.is_empty() || name.contains('.') {
         return Err("it takes the name of a collection, or database.collection");
     }
-    Ok(BackupScope::Collection {
-        database: database.unwrap_or(DEFAULT_DATABASE).to_owned(),
-        collection: name.to_owned(),
-    })
+    Ok(BackupScope::of_collection(
+        database.unwrap_or(DEFAULT_DATABASE),
+        name,
+    ))
 }
 
 #[expect(
@@ -439,7 +437,7 @@ fn parse_collection(text: &str) -> Result<BackupScope, &'static str> {
     reason = "the command line expects a parser that can fail"
 )]
 fn parse_database(text: &str) -> Result<BackupScope, &'static str> {
-    Ok(BackupScope::Database(text.to_owned()))
+    Ok(BackupScope::of_database(text))
 }
 
 /// Parses a backup location. Rejects an empty one, so that an unset variable in a script does not
@@ -512,12 +510,8 @@ mod tests {
 
     #[test]
     fn a_collection_may_name_its_database() {
-        let is = |database: &str, collection: &str| {
-            Ok(BackupScope::Collection {
-                database: database.to_owned(),
-                collection: collection.to_owned(),
-            })
-        };
+        let is =
+            |database: &str, collection: &str| Ok(BackupScope::of_collection(database, collection));
         assert_eq!(parse_collection("books"), is("default", "books"));
         assert_eq!(parse_collection("shop.books"), is("shop", "books"));
         assert!(parse_collection("a.b.c").is_err());

@@ -32,8 +32,7 @@ impl AdminService {
         }
         if let Work::Backup(task, _) = &job.work {
             info.task = Some(backup::task_to_wire(task.clone()));
-            let state = self.region.catalog.backup_job(&job).await?;
-            info.backup = state.map(backup::job_to_wire);
+            info.backup = self.region.catalog.backup_job(&job).await?;
         }
         Ok(info)
     }
@@ -57,9 +56,11 @@ fn info(job: &Job) -> pb::JobInfo {
         }
         (JobState::Running, Work::Backup(_, progress)) => progress.phase.clone(),
         (JobState::Running, Work::Compaction(_)) => "merging".to_owned(),
-        (JobState::Running, Work::Transition(it)) => format!("moving objects to {}", it.class),
+        (JobState::Running, Work::Transition(it)) => {
+            format!("moving objects to {}", it.storage_class)
+        }
         (JobState::Completed, Work::Transition(it)) => {
-            format!("{} objects were moved to {}", it.moved, it.class)
+            format!("{} objects were moved to {}", it.moved, it.storage_class)
         }
         (JobState::Running, Work::Encryption(_)) => "encrypting files".to_owned(),
         (JobState::Completed, Work::Backup(..) | Work::Compaction(_) | Work::Encryption(_)) => {

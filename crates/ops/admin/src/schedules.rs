@@ -1,8 +1,11 @@
 //! Calls of administrators about schedules of backups. The coordinator finds them in the metadata store.
 
 use holdfast_meta::{Schedule, StoredSchedule, Tiering};
-use holdfast_proto::{admin as pb, backup};
-use holdfast_types::{Failure, backup::BackupTask};
+use holdfast_proto::{
+    admin as pb,
+    backup::{self, BackupTask},
+};
+use holdfast_types::Failure;
 
 use crate::AdminService;
 
@@ -37,7 +40,7 @@ fn from_wire(wire: pb::Schedule, created_ms: u64) -> Result<Schedule, Failure> {
         storage_class,
         storage_class_after_ms,
     } = wire;
-    let task = create.map(pb::task::Task::Create);
+    let task = create.map(BackupTask::Create);
     let BackupTask::Create(template) = backup::task_from_wire(pb::Task { task })? else {
         return Err(Failure::internal("a schedule creates no backup"));
     };
@@ -63,10 +66,6 @@ fn info(
 ) -> pb::ScheduleInfo {
     let next_ms = schedule.next_backup(&status, now_ms);
     let known = |ms: u64| (ms > 0).then_some(ms);
-    let create = match backup::task_to_wire(BackupTask::Create(schedule.template)).task {
-        Some(pb::task::Task::Create(create)) => Some(create),
-        _ => None,
-    };
     let backup_ms = known(status.backup.good_ms);
     let trial_ms = known(status.trial.good_ms);
     let shrinkage = crate::verdict::shrinkage(&status);
@@ -82,7 +81,7 @@ fn info(
     let tiering = schedule.tiering.unwrap_or_default();
     pb::ScheduleInfo {
         schedule: Some(pb::Schedule {
-            create,
+            create: Some(schedule.template),
             when: schedule.timing.to_string(),
             keep: schedule.retention.to_string(),
             trial_every_ms: schedule.trial_every_ms.unwrap_or(0),

@@ -9,13 +9,10 @@ use holdfast_meta::Work;
 use holdfast_node_api::coordinator::{CollectionName, PurgeHistoryRequest, TrimHistoryRequest};
 use holdfast_proto::{
     admin::{self as pb, job::Outcome, method, trim::What},
-    backup,
+    backup::{self, logins_from_wire},
 };
 use holdfast_restore::scrub::used_locations;
-use holdfast_types::{
-    Code, Failure,
-    backup::{BackupJob, BackupJobRequest, BackupOutcome, Logins},
-};
+use holdfast_types::{Code, Failure, backup::Logins};
 
 use crate::{
     AdminService,
@@ -90,11 +87,8 @@ impl AdminService {
         id: u64,
         cancel: bool,
     ) -> Result<pb::Job, Failure> {
-        let request = BackupJobRequest { id, cancel };
-        Ok(self.shown(
-            who,
-            self.region.coordinator.backup_job_state(request).await?,
-        ))
+        let job = self.region.coordinator.backup_job_state(id, cancel).await?;
+        Ok(self.shown(who, job))
     }
 
     /// Waits for the end of a task, also while the coordinator is replaced.
@@ -125,18 +119,19 @@ impl AdminService {
             .ok_or_else(|| Failure::new(Code::OutcomeUnknown, why))
     }
 
-    fn shown(&self, who: &Principal, mut job: BackupJob) -> pb::Job {
-        if let Some(BackupOutcome::Done(report)) = &mut job.outcome {
+    fn shown(&self, who: &Principal, mut job: pb::Job) -> pb::Job {
+        if let Some(Outcome::Done(report)) = &mut job.outcome {
             recovery::hide_others(&self.region.catalog.snapshot(), who, report);
         }
         // Only a proxy knows whether its clients must log in.
-        if let Some(BackupOutcome::Done(report)) = &mut job.outcome
+        if let Some(Outcome::Done(report)) = &mut job.outcome
             && !self.gate.requires_login()
-            && let Some(warning) = report.source_logins.and_then(Logins::warning_if_open)
+            && let Some(warning) =
+                logins_from_wire(report.source_logins).and_then(Logins::warning_if_open)
         {
             report.notes.push(warning.to_owned());
         }
-        backup::job_to_wire(job)
+        job
     }
 
     pub(crate) async fn backup_locations(&self) -> Result<pb::BackupLocations, Failure> {

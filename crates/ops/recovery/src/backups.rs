@@ -4,8 +4,8 @@ use std::path::Path;
 
 use anyhow::bail;
 use holdfast_backup::Progress;
+use holdfast_proto::backup::{BackupName, BackupReport, BackupTask, ListBackups};
 use holdfast_stores::{Locations, StoreConfig};
-use holdfast_types::backup::{BackupName, BackupReport, BackupTask};
 
 /// Checks that a task can run without a server.
 ///
@@ -13,7 +13,8 @@ use holdfast_types::backup::{BackupName, BackupReport, BackupTask};
 /// Says why the task needs a server.
 pub fn can_run(task: &BackupTask) -> Result<(), &'static str> {
     match task {
-        BackupTask::List { location, .. } | BackupTask::Verify(BackupName { location, .. }) => {
+        BackupTask::List(ListBackups { location, .. })
+        | BackupTask::Verify(BackupName { location, .. }) => {
             if location.is_empty() {
                 Err(
                     "backups in a server's own store are read by that server: give the location of a copy with --from, or make a server from the store with `holdfast bootstrap`",
@@ -43,7 +44,7 @@ pub async fn run(
     let locations = Locations::new(store, Path::new(""));
 
     Ok(match task {
-        BackupTask::List { location, name } => {
+        BackupTask::List(ListBackups { location, name }) => {
             let place = locations.open_here(location).await?;
             place.listing(name.as_deref()).await?
         }

@@ -9,12 +9,13 @@ use holdfast_meta::{
     CollectionMeta, DatabaseMeta, collection_from_bytes, collection_to_bytes, database_from_bytes,
     database_to_bytes,
 };
-use holdfast_proto::persisted::backup as wire;
-use holdfast_storage::{Digest, envelope, transfer::Content};
-use holdfast_types::{
-    DatabaseId, ShardId, Timestamp,
-    backup::{BackupScope, BackupSummary, CollectionSummary, Logins, UserCounts},
+pub use holdfast_proto::persisted::backup::LeftOut;
+use holdfast_proto::{
+    backup::{BackupScope, BackupSummary, CollectionSummary, UserCounts, logins_to_wire},
+    persisted::backup as wire,
 };
+use holdfast_storage::{Digest, envelope, transfer::Content};
+use holdfast_types::{DatabaseId, ShardId, Timestamp, backup::Logins};
 use prost::Message;
 
 const MAGIC: [u8; 4] = *b"HFBK";
@@ -51,27 +52,6 @@ pub struct Backup {
     pub left_out: Vec<LeftOut>,
     /// The wrapped keyrings of the backup's encrypted files.
     pub keyrings: Vec<WrappedKeyring>,
-}
-
-/// A collection that a backup or a restore lacks.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LeftOut {
-    /// The name of the collection's database.
-    pub database: String,
-    /// The collection's name.
-    pub collection: String,
-    /// Why the collection was left out.
-    pub reason: String,
-}
-
-impl fmt::Display for LeftOut {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "collection {}.{} is left out: {}",
-            self.database, self.collection, self.reason
-        )
-    }
 }
 
 /// The users, roles, privilege groups and API keys in a backup.
@@ -168,13 +148,13 @@ impl Backup {
         });
         BackupSummary {
             name: self.name.clone(),
-            ts: self.ts,
+            timestamp: self.ts.0,
             release: self.release.clone(),
             bytes: self.collections.iter().map(|c| c.bytes).sum(),
             objects: self.collections.iter().map(|c| c.objects).sum(),
             databases: self.databases.iter().map(|d| d.name.clone()).collect(),
             collections: collections.collect(),
-            logins: self.logins,
+            logins: logins_to_wire(self.logins),
             users: self.users.as_ref().map(|users| users.counts),
         }
     }
@@ -210,15 +190,7 @@ impl Backup {
             users: users.clone().map(users_to_wire),
             next_id: *next_id,
             keyrings: keyrings.iter().map(|it| it.0.clone().into()).collect(),
-            left_out: left_out
-                .iter()
-                .cloned()
-                .map(|it| wire::LeftOut {
-                    database: it.database,
-                    collection: it.collection,
-                    reason: it.reason,
-                })
-                .collect(),
+            left_out: left_out.clone(),
         };
         let version = if !keyrings.is_empty() {
             ENCRYPTED_VERSION
@@ -271,14 +243,7 @@ impl Backup {
                 .map(|it| WrappedKeyring(it.into()))
                 .collect(),
             next_id,
-            left_out: left_out
-                .into_iter()
-                .map(|it| LeftOut {
-                    database: it.database,
-                    collection: it.collection,
-                    reason: it.reason,
-                })
-                .collect(),
+            left_out,
         };
         backup.check()?;
         Ok(backup)

@@ -1,7 +1,8 @@
 //! The reports of `list`, `show` and `verify`. They need only the location, so they can be produced
 //! with or without a server.
 
-use holdfast_types::{Code, Failure, backup::BackupReport};
+use holdfast_proto::backup::BackupReport;
+use holdfast_types::{Code, Failure};
 
 use crate::{Findings, Location, Progress};
 
@@ -31,7 +32,7 @@ impl Location {
                 Err(failure) => report.damage.push(failure.message),
             }
         }
-        report.backups.sort_by_key(|backup| backup.ts);
+        report.backups.sort_by_key(|backup| backup.timestamp);
         let note = |name| format!("backup {name} was begun and not completed");
         report.notes.extend(unfinished.into_iter().map(note));
         Ok(report)

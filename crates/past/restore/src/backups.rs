@@ -46,12 +46,9 @@ mod users;
 
 use holdfast_backup::Progress;
 use holdfast_jobs::Claim;
-use holdfast_types::{
-    Failure,
-    backup::{BackupReport, BackupTask},
-};
+use holdfast_proto::backup::{BackupReport, BackupTask, ListBackups};
+use holdfast_types::{Failure, Timestamp};
 
-use self::restore::Destination;
 pub use self::users::{restore_users, users_of};
 pub(crate) use self::{
     hidden::Moments,
@@ -67,11 +64,11 @@ impl RestoreService {
         &self,
         task: &BackupTask,
     ) -> Option<Result<BackupReport, Failure>> {
-        if let BackupTask::List { location, name } = task {
+        if let BackupTask::List(ListBackups { location, name }) = task {
             return Some(self.list_backups(location, name.as_deref()).await);
         }
-        if let BackupTask::ListDropped { database } = task {
-            return Some(Box::pin(self.list_dropped(database.as_deref())).await);
+        if let BackupTask::ListDropped(list) = task {
+            return Some(Box::pin(self.list_dropped(list.only())).await);
         }
         None
     }
@@ -85,7 +82,7 @@ impl RestoreService {
     ) -> Result<BackupReport, Failure> {
         match task {
             BackupTask::Create(new) => self.create_backup(new, progress, claim).await,
-            BackupTask::List { location, name } => {
+            BackupTask::List(ListBackups { location, name }) => {
                 self.list_backups(location, name.as_deref()).await
             }
             BackupTask::Verify(backup) => self.verify_backup(backup, progress).await,
@@ -94,10 +91,7 @@ impl RestoreService {
             }
             BackupTask::Delete(backup) => self.delete_backup(backup, progress, claim).await,
             BackupTask::Restore(restore) => self.restore_backup(restore, progress, claim).await,
-            BackupTask::Undo {
-                database,
-                collection,
-            } => self.undo_once(database, collection, claim).await,
+            BackupTask::Undo(it) => self.undo_once(&it.database, &it.collection, claim).await,
             BackupTask::Branch(branch) => Box::pin(self.make_branch(branch, progress, claim)).await,
             BackupTask::RestoreAt(restore) => {
                 Box::pin(self.restore_at(restore, progress, claim)).await
@@ -109,35 +103,20 @@ impl RestoreService {
                 Box::pin(self.restore_namespace(restore, progress, claim)).await
             }
             BackupTask::UndoDelete(undo) => Box::pin(self.undo_delete(undo, progress, claim)).await,
-            BackupTask::ListDropped { database } => {
-                Box::pin(self.list_dropped(database.as_deref())).await
-            }
+            BackupTask::ListDropped(list) => Box::pin(self.list_dropped(list.only())).await,
             BackupTask::CreateSnapshot(new) => {
                 Box::pin(self.create_snapshot(new, progress, claim)).await
             }
             BackupTask::RestoreSnapshot(restore) => {
                 Box::pin(self.restore_snapshot(restore, progress, claim)).await
             }
-            BackupTask::RestoreDropped {
-                scope,
-                partition,
-                to_database,
-                to_collection,
-                drops_ttl,
-            } => {
-                let database = to_database.as_deref();
-                let collection = to_collection.as_deref();
-                let to = Destination::of(Some(scope), database, collection, *drops_ttl)?;
-                let partition = partition.as_deref();
-                Box::pin(self.restore_dropped(scope, partition, to, progress, claim)).await
+            BackupTask::RestoreDropped(restore) => {
+                Box::pin(self.restore_dropped(restore, progress, claim)).await
             }
-            BackupTask::History {
-                database,
-                collection,
-                deletes_since,
-            } => {
+            BackupTask::History(it) => {
                 progress.enter("reading the history");
-                Box::pin(self.history(database, collection, *deletes_since)).await
+                Box::pin(self.history(&it.database, &it.collection, Timestamp(it.deletes_since)))
+                    .await
             }
         }
     }
@@ -145,23 +124,23 @@ impl RestoreService {
     /// Cleans up after a failed or cancelled task.
     pub(crate) async fn clean_up_after(&self, task: &BackupTask) {
         match task {
-            BackupTask::Restore(_) | BackupTask::VerifyByRestore(_) | BackupTask::Undo { .. } => {
+            BackupTask::Restore(_) | BackupTask::VerifyByRestore(_) | BackupTask::Undo(_) => {
                 self.remove_remains().await;
             }
             BackupTask::Branch(_)
             | BackupTask::RestoreAt(_)
             | BackupTask::RestoreSnapshot(_)
             | BackupTask::RestoreNamespace(_)
-            | BackupTask::RestoreDropped { .. } => self.remove_remains_of_branch().await,
-            BackupTask::Create(new) => self.abandon_backup(&new.backup).await,
-            BackupTask::List { .. }
+            | BackupTask::RestoreDropped(_) => self.remove_remains_of_branch().await,
+            BackupTask::Create(new) => self.abandon_backup(new.backup()).await,
+            BackupTask::List(_)
             | BackupTask::Verify(_)
             | BackupTask::Delete(_)
             | BackupTask::RestoreRows(_)
             | BackupTask::UndoDelete(_)
-            | BackupTask::ListDropped { .. }
+            | BackupTask::ListDropped(_)
             | BackupTask::CreateSnapshot(_)
-            | BackupTask::History { .. } => {}
+            | BackupTask::History(_) => {}
         }
     }
 }
@@ -184,20 +163,20 @@ pub(crate) fn after_cancel(task: &BackupTask) -> &'static str {
         BackupTask::RestoreRows(_)
         | BackupTask::RestoreNamespace(_)
         | BackupTask::UndoDelete(_) => "cancelled; rows that were restored already stay",
-        BackupTask::Restore(_) | BackupTask::RestoreAt(_) | BackupTask::RestoreDropped { .. } => {
+        BackupTask::Restore(_) | BackupTask::RestoreAt(_) | BackupTask::RestoreDropped(_) => {
             "cancelled; collections that had got their names already stay, and everything else that was copied is removed"
         }
         BackupTask::Delete(_) => {
             "cancelled; delete the backup again to go on; until then what only it needed may stay, and new backups may be refused there for half an hour"
         }
-        BackupTask::List { .. }
+        BackupTask::List(_)
         | BackupTask::Verify(_)
         | BackupTask::VerifyByRestore(_)
         | BackupTask::Branch(_)
         | BackupTask::CreateSnapshot(_)
         | BackupTask::RestoreSnapshot(_)
-        | BackupTask::History { .. }
-        | BackupTask::ListDropped { .. }
-        | BackupTask::Undo { .. } => "cancelled",
+        | BackupTask::History(_)
+        | BackupTask::ListDropped(_)
+        | BackupTask::Undo(_) => "cancelled",
     }
 }

@@ -9,12 +9,8 @@ use holdfast_meta::{
     Job, Work, check_no_secret,
     topology::{Group, Topology},
 };
-use holdfast_types::{
-    Code, Failure,
-    backup::{
-        BackupJob, BackupJobRequest, BackupOutcome, BackupProgress, BackupTask, RestoreSnapshot,
-    },
-};
+use holdfast_proto::backup::{BackupJob, BackupOutcome, BackupTask, Problem, RestoreSnapshot};
+use holdfast_types::{Code, Failure, backup::BackupProgress};
 
 use crate::{RestoreService, backups};
 
@@ -35,7 +31,7 @@ const PERIODS_UNSAVED_MAX: u32 = 120;
 fn group_to_ask<'t>(topology: &'t Topology, restore: &RestoreSnapshot) -> &'t Group {
     match topology.group_of_database(&restore.to_database) {
         group if topology.is_home(group) => group,
-        _ => topology.group_of_id(restore.collection.0),
+        _ => topology.group_of_id(restore.collection),
     }
 }
 
@@ -47,11 +43,9 @@ impl RestoreService {
     /// This site is not a primary, too many tasks wait, or the metadata store is unreachable.
     pub async fn start_backup_task(&self, task: BackupTask) -> Result<BackupJob, Failure> {
         if let Some(read) = self.read_backups(&task).await {
-            let answer = BackupJob {
-                id: self.hlc.next().0,
-                progress: BackupProgress::default(),
-                outcome: Some(read.map_or_else(failed, BackupOutcome::Done)),
-            };
+            let outcome = read.map_or_else(failed, BackupOutcome::Done);
+            let answer =
+                BackupJob::new(self.hlc.next().0, BackupProgress::default(), Some(outcome));
             let mut reads = self.backup_reads.lock();
             reads.truncate(READS_KEPT - 1);
             reads.push_front(answer.clone());
@@ -112,10 +106,7 @@ impl RestoreService {
     ///
     /// # Errors
     /// The task is unknown, or the metadata store is unreachable.
-    pub async fn backup_job_state(
-        &self,
-        BackupJobRequest { id, cancel }: BackupJobRequest,
-    ) -> Result<BackupJob, Failure> {
+    pub async fn backup_job_state(&self, id: u64, cancel: bool) -> Result<BackupJob, Failure> {
         if let Some(read) = self.backup_reads.lock().iter().find(|read| read.id == id) {
             return Ok(read.clone());
         }
@@ -135,7 +126,7 @@ impl RestoreService {
             Some(job) => self.parts.catalog.backup_job(job).await?,
             None => None,
         };
-        if let Some(BackupOutcome::Failed { message, .. }) =
+        if let Some(BackupOutcome::Failed(Problem { message, .. })) =
             found.as_mut().and_then(|it| it.outcome.as_mut())
         {
             self.parts.store.keys().reveal(message).await;
@@ -164,11 +155,11 @@ impl RestoreService {
             report = self.carry_out(task, &progress, claim) => report?,
             lost = save_progress(claim, &progress) => return Err(lost),
         };
-        Ok(BackupJob {
-            id: claim.job().id.unsigned_abs(),
-            progress: progress.now(),
-            outcome: Some(BackupOutcome::Done(report)),
-        })
+        Ok(BackupJob::new(
+            claim.job().id.unsigned_abs(),
+            progress.now(),
+            Some(BackupOutcome::Done(report)),
+        ))
     }
 }
 
@@ -239,7 +230,7 @@ impl Executor for RestoreService {
 
 fn failed(Failure { code, message, .. }: Failure) -> BackupOutcome {
     let code = code.name().to_owned();
-    BackupOutcome::Failed { code, message }
+    BackupOutcome::Failed(Problem { code, message })
 }
 
 /// Saves the progress of a task until another process has claimed it.

@@ -13,9 +13,10 @@ use holdfast_backup::{OpenLocation, OwnBackups};
 use holdfast_index::GraphBuilder;
 use holdfast_meta::{Catalog, Channels, CollectionMeta, LoadSpec};
 use holdfast_node_api::{QueryNode, StreamNode, coordinator::CollectionName};
+use holdfast_proto::backup::BackupJob;
 use holdfast_runtime::{Clock, Hlc, MemoryBudget, Shutdown};
 use holdfast_storage::{Manifest, Manifests, Store, gc::Pins};
-use holdfast_types::{ChannelId, Code, CollectionId, Failure, Timestamp, backup::BackupJob};
+use holdfast_types::{ChannelId, Code, CollectionId, Failure, Timestamp};
 use holdfast_wal::Wal;
 use parking_lot::Mutex;
 

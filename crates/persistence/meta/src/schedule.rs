@@ -5,10 +5,8 @@ mod retention;
 mod tests;
 mod timing;
 
-use holdfast_types::{
-    Failure, Timestamp,
-    backup::{BackupName, NewBackup},
-};
+use holdfast_proto::backup::{BackupName, NewBackup};
+use holdfast_types::{Failure, Timestamp};
 use time::OffsetDateTime;
 
 pub use retention::Retention;
@@ -131,7 +129,7 @@ impl Schedule {
     /// The schedule's name.
     #[must_use]
     pub fn name(&self) -> &str {
-        &self.template.backup.name
+        &self.template.backup().name
     }
 
     /// Rejects a schedule whose name is not valid for backups, or whose location must not be
@@ -144,7 +142,7 @@ impl Schedule {
                 "the name of a schedule takes 1 to {NAME_LENGTH_MAX} letters, digits, hyphens and underscores"
             )));
         }
-        let location = &self.template.backup.location;
+        let location = &self.template.backup().location;
         check_no_secret(location)?;
         self.tiering.iter().try_for_each(|it| it.check(location))
     }
@@ -158,7 +156,7 @@ impl Schedule {
             .replace(['-', ':'], "");
         let seconds = time.split('.').next().unwrap_or_default();
         BackupName {
-            location: self.template.backup.location.clone(),
+            location: self.template.backup().location.clone(),
             name: format!("{}-{seconds}Z", self.name()),
         }
     }

@@ -3,7 +3,8 @@
 use async_trait::async_trait;
 use holdfast_jobs::{Claim, Executor};
 use holdfast_meta::{Job, Work};
-use holdfast_types::{Failure, backup::BackupJob};
+use holdfast_proto::backup::BackupJob;
+use holdfast_types::Failure;
 
 use crate::{CoordinatorService, merges::plan_of};
 

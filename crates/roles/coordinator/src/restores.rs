@@ -13,13 +13,11 @@ use holdfast_node_api::coordinator::{
     TrimHistoryRequest, TrimmedHistory,
 };
 use holdfast_node_api::stream_node::count_shards;
+use holdfast_proto::backup::{BackupJob, BackupTask};
 use holdfast_restore::{Collections, RestoreService};
 use holdfast_runtime::Hlc;
 use holdfast_storage::Manifest;
-use holdfast_types::{
-    ChannelId, CollectionId, Failure,
-    backup::{BackupJob, BackupJobRequest, BackupTask},
-};
+use holdfast_types::{ChannelId, CollectionId, Failure};
 
 use crate::{Components, CoordinatorService, Options};
 
@@ -78,9 +76,10 @@ impl CoordinatorService {
 
     pub(crate) async fn backup_job_state(
         &self,
-        request: BackupJobRequest,
+        id: u64,
+        cancel: bool,
     ) -> Result<BackupJob, Failure> {
-        self.restore.backup_job_state(request).await
+        self.restore.backup_job_state(id, cancel).await
     }
 
     pub(crate) async fn trim_history(

@@ -34,9 +34,9 @@ use holdfast_jobs::{Claim, Executor, logged};
 use holdfast_meta::{Import, Job, Work};
 use holdfast_models::Patience;
 use holdfast_node_api::Importer;
-use holdfast_proto::status;
+use holdfast_proto::{backup::BackupJob, status};
 use holdfast_row_files::Source;
-use holdfast_types::{Code, Failure, FunctionKind, backup::BackupJob};
+use holdfast_types::{Code, Failure, FunctionKind};
 use tokio::time::Instant;
 
 pub use self::workers::ListWorkers;

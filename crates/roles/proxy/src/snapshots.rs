@@ -11,13 +11,11 @@ use holdfast_meta::{
     snapshot_not_found,
 };
 use holdfast_proto::{
+    backup::{BackupTask, NewSnapshot, RestoreSnapshot, UndoRestore},
     milvus::{common, milvus},
     status,
 };
-use holdfast_types::{
-    Code, CollectionId, Failure,
-    backup::{BackupTask, NewSnapshot, RestoreSnapshot},
-};
+use holdfast_types::{Code, CollectionId, Failure};
 
 use crate::{Proxy, resolve, session::Caller};
 
@@ -64,7 +62,7 @@ pub(crate) async fn create(
     let snapshot = proxy.catalog.allocate_ids(1).await?;
     let task = BackupTask::CreateSnapshot(NewSnapshot {
         id: snapshot,
-        collection: meta.id,
+        collection: meta.id.0,
         name: request.name.clone(),
         description: request.description,
     });
@@ -252,7 +250,7 @@ pub(crate) async fn restore(
         )));
     }
     let task = BackupTask::RestoreSnapshot(RestoreSnapshot {
-        collection,
+        collection: collection.0,
         name: request.name,
         to_database: to.database,
         to_collection: to.collection,
@@ -410,10 +408,10 @@ async fn check_all_arrived(proxy: &Proxy, meta: &CollectionMeta) -> Result<(), F
         };
         let is_noted = job.checkpoint.contains(&meta.id.0.unsigned_abs());
         let from = match task {
-            BackupTask::Undo {
+            BackupTask::Undo(UndoRestore {
                 database,
                 collection,
-            } if !is_noted => {
+            }) if !is_noted => {
                 let named = proxy
                     .snapshot()
                     .resolve(database, collection)
@@ -421,9 +419,7 @@ async fn check_all_arrived(proxy: &Proxy, meta: &CollectionMeta) -> Result<(), F
                 let restored = job.checkpoint.first().filter(|_| named == Ok(meta.id));
                 restored.map(|id| CollectionId(id.cast_signed()))
             }
-            BackupTask::Restore(_)
-            | BackupTask::RestoreAt(_)
-            | BackupTask::RestoreDropped { .. }
+            BackupTask::Restore(_) | BackupTask::RestoreAt(_) | BackupTask::RestoreDropped(_)
                 if is_noted =>
             {
                 catalog.replaced_by(meta.id).await?.map(|it| it.id)

@@ -73,7 +73,7 @@ pub const ARROWS: &[(&str, &str)] = &[
     // The clients of model servers, which rank texts and turn them into vectors.
     ("models", "types runtime"),
     // Runs jobs. A separate crate, because both the coordinator and the proxy do their work.
-    ("jobs", "types runtime meta"),
+    ("jobs", "types runtime proto meta"),
     // The members of the cluster. What a process does with the list is decided elsewhere.
     ("members", "types proto runtime meta node-api"),
     // Who may log in, and who may do what. The proxy and the HTTP endpoints of every process ask it.

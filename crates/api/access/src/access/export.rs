@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_meta::MemoryStore;
-use holdfast_types::{Failure, backup::UserCounts};
+use holdfast_proto::backup::UserCounts;
+use holdfast_types::Failure;
 
 use super::{ATTEMPTS_MAX, Access, Change, backup::value, changed_too_often};
 use crate::{

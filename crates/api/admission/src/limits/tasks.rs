@@ -7,13 +7,10 @@ use holdfast_meta::{
     limits::{Denial, Limit},
     property::COLLECTIONS_MAX,
 };
-use holdfast_types::{
-    Code, Failure,
-    backup::{
-        BackupJob, BackupProgress, BackupScope, BackupTask, RestoreNamespace, RestoreRows,
-        UndoDelete,
-    },
+use holdfast_proto::backup::{
+    BackupJob, BackupScope, BackupTask, RestoreNamespace, RestoreRows, UndoDelete,
 };
+use holdfast_types::{Code, CollectionId, Failure, backup::BackupProgress};
 
 use super::{Limiter, MIB, Tenant, denials};
 
@@ -30,8 +27,8 @@ enum Adds<'t> {
 
 fn adds(task: &BackupTask) -> Adds<'_> {
     let of = |scope: Option<&BackupScope>| match scope {
-        Some(BackupScope::Collection { .. }) => Adds::Collection,
-        Some(BackupScope::Database(_)) | None => Adds::Collections,
+        Some(scope) if scope.is_collection() => Adds::Collection,
+        Some(_) | None => Adds::Collections,
     };
     match task {
         BackupTask::RestoreRows(it) if !it.is_dry_run => Adds::Rows(&it.collection),
@@ -40,19 +37,19 @@ fn adds(task: &BackupTask) -> Adds<'_> {
         BackupTask::Branch(_) | BackupTask::RestoreSnapshot(_) => Adds::Collection,
         BackupTask::Restore(it) => of(it.scope.as_ref()),
         BackupTask::RestoreAt(it) => of(it.scope.as_ref()),
-        BackupTask::RestoreDropped { scope, .. } => of(Some(scope)),
+        BackupTask::RestoreDropped(it) => of(it.scope.as_ref()),
         BackupTask::RestoreRows(_)
         | BackupTask::RestoreNamespace(_)
         | BackupTask::UndoDelete(_)
-        | BackupTask::Undo { .. }
+        | BackupTask::Undo(_)
         | BackupTask::Create(_)
         | BackupTask::CreateSnapshot(_)
-        | BackupTask::List { .. }
-        | BackupTask::ListDropped { .. }
+        | BackupTask::List(_)
+        | BackupTask::ListDropped(_)
         | BackupTask::Verify(_)
         | BackupTask::VerifyByRestore(_)
         | BackupTask::Delete(_)
-        | BackupTask::History { .. } => Adds::Nothing,
+        | BackupTask::History(_) => Adds::Nothing,
     }
 }
 
@@ -66,7 +63,7 @@ impl Limiter {
         let snapshot = self.snapshot();
         let coordinator = &self.parts.coordinator;
         if let BackupTask::CreateSnapshot(new) = &task {
-            let meta = snapshot.require_collection(new.collection)?;
+            let meta = snapshot.require_collection(CollectionId(new.collection))?;
             if let Some(database) = snapshot.database_by_id(meta.database) {
                 self.admit_collection(database).await?;
             }
@@ -81,7 +78,7 @@ impl Limiter {
         let is_throttled = self.throttle(&mut task)?;
         let added = adds(&task);
         if matches!(added, Adds::Collection | Adds::Collections)
-            || matches!(task, BackupTask::Undo { .. })
+            || matches!(task, BackupTask::Undo(_))
         {
             denials::check(self, database, Denial::CollectionDdl)?;
         } else if matches!(added, Adds::Nothing) {

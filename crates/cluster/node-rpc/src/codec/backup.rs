@@ -1,11 +1,12 @@
 //! Wire conversions for backups and their shards. Tasks and jobs use the encoding of the admin API.
 
 use holdfast_node_api::stream_node::{ChannelPoint, ExportedShard, Shards};
-use holdfast_proto::{admin, backup, internal::node as pb};
-use holdfast_types::{
-    ChannelId, Failure, Lsn, Timestamp,
-    backup::{BackupJob, BackupJobRequest, BackupTask},
+use holdfast_proto::{
+    admin,
+    backup::{self, BackupJob, BackupTask},
+    internal::node as pb,
 };
+use holdfast_types::{ChannelId, Failure, Lsn, Timestamp};
 use prost::Message;
 
 use super::{Malformed, WireMessage, required};
@@ -97,32 +98,16 @@ impl WireMessage for BackupTask {
     }
 }
 
-impl WireMessage for BackupJobRequest {
-    type Wire = pb::BackupJobRequest;
-
-    fn into_wire(self) -> Result<pb::BackupJobRequest, Failure> {
-        let Self { id, cancel } = self;
-        Ok(pb::BackupJobRequest { id, cancel })
-    }
-
-    fn from_wire(wire: pb::BackupJobRequest) -> Result<Self, Malformed> {
-        let pb::BackupJobRequest { id, cancel } = wire;
-        Ok(Self { id, cancel })
-    }
-}
-
 impl WireMessage for BackupJob {
     type Wire = pb::BackupJob;
 
     fn into_wire(self) -> Result<pb::BackupJob, Failure> {
         Ok(pb::BackupJob {
-            job: backup::job_to_wire(self).encode_to_vec().into(),
+            job: self.encode_to_vec().into(),
         })
     }
 
     fn from_wire(wire: pb::BackupJob) -> Result<Self, Malformed> {
-        let job = admin::Job::decode(wire.job);
-        let job = job.map_err(|e| Malformed::new("job", e.to_string()))?;
-        Ok(backup::job_from_wire(job))
+        Self::decode(wire.job).map_err(|e| Malformed::new("job", e.to_string()))
     }
 }

@@ -14,11 +14,11 @@ use holdfast_node_api::{
     stream_node::Shards,
     worker::{CompactionJob, IndexJob},
 };
+use holdfast_proto::backup::{BackupTask, UndoRestore};
 use holdfast_runtime::{ManualClock, SteadyClock};
 use holdfast_types::{
     ChannelId, CollectionId, FieldId, FunctionId, FunctionKind, FunctionSchema, IndexId,
     ManifestVersion, PartitionId, PkList, SegmentId, ShardId,
-    backup::{BackupJobRequest, BackupTask},
 };
 
 use super::*;
@@ -185,14 +185,11 @@ async fn ask_coordinator(node: &dyn Coordinator) -> Vec<String> {
         params: pairs(),
         ..function.function.clone()
     };
-    let task = BackupTask::Undo {
+    let task = BackupTask::Undo(UndoRestore {
         database: "db".to_owned(),
         collection: "books".to_owned(),
-    };
-    let job = BackupJobRequest {
-        id: 7,
-        cancel: true,
-    };
+    });
+
     let partitions = ["a".to_owned(), "b".to_owned()];
     vec![
         debug(&node.create_database("db", &change.set).await),
@@ -250,7 +247,7 @@ async fn ask_coordinator(node: &dyn Coordinator) -> Vec<String> {
         debug(&node.statistics(name, Some("a")).await),
         debug(&node.timestamp().await),
         debug(&node.start_backup_task(task).await),
-        debug(&node.backup_job_state(job).await),
+        debug(&node.backup_job_state(7, true).await),
     ]
 }
 

@@ -14,12 +14,13 @@ use holdfast_node_api::{
     },
     write::{EncodedRows, WritePart, WriteRequest},
 };
+use holdfast_proto::backup::BackupJob;
 use holdfast_segment::{
     GroupValue, Hit, Holder, QuerySpec, RowRef, SearchParams, SearchSpec, TermSpec,
 };
 use holdfast_types::{
     CollectionId, CollectionSchema, DataType, FieldId, FieldSchema, Lsn, ManifestVersion, Metric,
-    PartitionId, Pk, PkList, RowIdx, SegmentId, Timestamp, Value, backup::BackupJob,
+    PartitionId, Pk, PkList, RowIdx, SegmentId, Timestamp, Value,
 };
 
 pub(super) fn key_field() -> FieldSchema {
@@ -235,8 +236,8 @@ pub(super) fn compaction() -> CompactionProgress {
 }
 
 pub(super) fn backup_job() -> BackupJob {
-    holdfast_proto::backup::job_from_wire(holdfast_proto::admin::Job {
+    BackupJob {
         id: 7,
-        ..Default::default()
-    })
+        ..BackupJob::default()
+    }
 }

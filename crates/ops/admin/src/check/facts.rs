@@ -91,10 +91,10 @@ impl AdminService {
         let mut schedules = Vec::new();
         for stored in stored {
             let template = stored.schedule.template;
-            if template.scopes.is_empty() && !template.backup.location.is_empty() {
+            if template.scopes.is_empty() && !template.backup().location.is_empty() {
                 schedules.push(FullSchedule {
-                    name: template.backup.name,
-                    location: template.backup.location,
+                    name: template.backup().name.clone(),
+                    location: template.backup().location.clone(),
                     backup: stored.status.backup,
                     trial: stored.status.trial,
                 });

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use bytesize::ByteSize;
 use holdfast_meta::DEFAULT_DATABASE;
+use holdfast_proto::backup::{
+    BackupReport, BackupSummary, BackupTask, DroppedCollection, EarlierState, History,
+    HistoryEvent, ListBackups, RestoreNamespace, RestoreRows, RestoredCollection, RestoredRows,
+    UndoDelete, logins_from_wire,
+};
 use holdfast_types::{
     Timestamp,
-    backup::{
-        BackupProgress, BackupReport, BackupSummary, BackupTask, DroppedCollection, EarlierState,
-        History, HistoryEvent, Logins, RestoreNamespace, RestoreRows, RestoredCollection,
-        RestoredRows, UndoDelete,
-    },
+    backup::{BackupProgress, Logins},
 };
 use serde_json::json;
 
@@ -73,8 +74,8 @@ pub fn text(task: &BackupTask, report: &BackupReport, progress: &BackupProgress)
                 )
             })
             .collect(),
-        BackupTask::List { name: None, .. } => listed(&report.backups),
-        BackupTask::List { .. } => report.backups.iter().map(contents).collect(),
+        BackupTask::List(ListBackups { name: None, .. }) => listed(&report.backups),
+        BackupTask::List(_) => report.backups.iter().map(contents).collect(),
         BackupTask::Verify(backup) | BackupTask::VerifyByRestore(backup)
             if !report.damage.is_empty() =>
         {
@@ -103,12 +104,12 @@ pub fn text(task: &BackupTask, report: &BackupReport, progress: &BackupProgress)
         BackupTask::Restore(_) | BackupTask::RestoreSnapshot(_) => {
             report.restored.iter().map(restored).collect()
         }
-        BackupTask::RestoreDropped { .. } if report.restored.is_empty() => {
+        BackupTask::RestoreDropped(_) if report.restored.is_empty() => {
             "the database is restored, without any collection\n".to_owned()
         }
-        BackupTask::RestoreDropped { .. } => report.restored.iter().map(restored).collect(),
+        BackupTask::RestoreDropped(_) => report.restored.iter().map(restored).collect(),
         BackupTask::RestoreAt(restore) => {
-            let at = restore.at.to_utc();
+            let at = utc(restore.at);
             match report.restored.iter().map(restored).collect::<String>() {
                 none if none.is_empty() => {
                     format!("there were no such collections at {at}: nothing was restored\n")
@@ -117,7 +118,7 @@ pub fn text(task: &BackupTask, report: &BackupReport, progress: &BackupProgress)
             }
         }
         BackupTask::Branch(branch) => {
-            let at = branch.at.map(|at| format!(" as of {}", at.to_utc()));
+            let at = branch.at.map(|at| format!(" as of {}", utc(at)));
             let of = format!(
                 "{}.{}{}",
                 branch.database,
@@ -137,17 +138,13 @@ pub fn text(task: &BackupTask, report: &BackupReport, progress: &BackupProgress)
             restored_namespace(restore, report.rows.unwrap_or_default())
         }
         BackupTask::UndoDelete(undo) => undone(undo, report.rows.unwrap_or_default()),
-        BackupTask::ListDropped { .. } => dropped(&report.dropped),
+        BackupTask::ListDropped(_) => dropped(&report.dropped),
         BackupTask::CreateSnapshot(_) => String::new(),
-        BackupTask::History {
-            database,
-            collection,
-            ..
-        } => {
-            let shown = |found| history(&format!("{database}.{collection}"), found);
+        BackupTask::History(it) => {
+            let shown = |found| history(&format!("{}.{}", it.database, it.collection), found);
             report.history.iter().map(shown).collect()
         }
-        BackupTask::Undo { .. } => report
+        BackupTask::Undo(_) => report
             .restored
             .iter()
             .map(|c| {
@@ -204,7 +201,7 @@ fn restored_rows(restore: &RestoreRows, rows: RestoredRows) -> String {
         rows.deleted + rows.changed + rows.unchanged,
         restore.database,
         restore.collection,
-        restore.at.to_utc(),
+        utc(restore.at),
         row_counts(rows, restore.is_dry_run)
     )
 }
@@ -214,8 +211,9 @@ fn restored_namespace(restore: &RestoreNamespace, rows: RestoredRows) -> String 
     // The name is quoted for a shell.
     let namespace = format!("'{}'", restore.namespace.replace('\'', r"'\''"));
     let from = match &restore.from {
-        EarlierState::Moment(at) => format!("at {}", at.to_utc()),
-        EarlierState::Backup(backup) => format!("in backup {}", backup.name),
+        Some(EarlierState::At(at)) => format!("at {}", utc(*at)),
+        Some(EarlierState::Backup(backup)) => format!("in backup {}", backup.name),
+        None => String::new(),
     };
     let mut text = format!(
         "namespace {namespace} of {collection} had {} rows {from}\n{}",
@@ -225,7 +223,7 @@ fn restored_namespace(restore: &RestoreNamespace, rows: RestoredRows) -> String 
     if let Some(at) = rows.undo_at {
         text += &format!(
             "within the recovery window, this undoes it: holdfast restore namespace {collection} {namespace} --at {}\n",
-            at.to_utc()
+            utc(at)
         );
     }
     text
@@ -281,8 +279,8 @@ fn dropped(collections: &[DroppedCollection]) -> String {
     for it in collections {
         table.row([
             format!("{}.{}", it.database, it.name),
-            it.dropped.to_utc(),
-            it.kept_until.to_utc(),
+            utc(it.dropped),
+            utc(it.kept_until),
         ]);
     }
     let mut text = String::new();
@@ -294,21 +292,21 @@ fn dropped(collections: &[DroppedCollection]) -> String {
 }
 
 fn history(name: &str, History { from, to, events }: &History) -> String {
-    let from = from.to_utc();
-    let to = to.to_utc();
+    let from = utc(*from);
+    let to = utc(*to);
     let mut text = format!("{name} can be restored to any moment from {from} to {to}\n\n");
     let mut table = Table::new(&["TIME", "WHAT HAPPENED", "JUST BEFORE, FOR --at"]);
     for event in events {
-        table.row([event.ts.to_utc(), event.what.clone(), just_before(event)]);
+        table.row([utc(event.timestamp), event.what.clone(), just_before(event)]);
     }
     table.print(&mut text, "nothing was dropped, altered or deleted");
     let mut heading = "\nto undo a delete:\n";
     for event in events {
-        if let Some(id) = event.delete {
+        if let Some(id) = event.delete() {
             text += std::mem::take(&mut heading);
             text += &format!(
                 "  {}  holdfast restore rows {name} --undo-delete {id}\n",
-                event.ts.to_utc()
+                utc(event.timestamp)
             );
         }
     }
@@ -317,7 +315,7 @@ fn history(name: &str, History { from, to, events }: &History) -> String {
 
 /// The last whole millisecond before an event.
 fn just_before(event: &HistoryEvent) -> String {
-    Timestamp::from_unix_ms(event.ts.unix_ms().saturating_sub(1)).to_utc()
+    Timestamp::from_unix_ms(Timestamp(event.timestamp).unix_ms().saturating_sub(1)).to_utc()
 }
 
 fn described(backup: &BackupSummary) -> String {
@@ -325,7 +323,7 @@ fn described(backup: &BackupSummary) -> String {
     format!(
         "backup {}: everything written up to {}\n  {} collections, {rows} rows, {} in {} objects, ",
         backup.name,
-        backup.ts.to_utc(),
+        utc(backup.timestamp),
         backup.collections.len(),
         size(backup.bytes),
         backup.objects,
@@ -337,7 +335,7 @@ fn users(backup: &BackupSummary) -> String {
     let users = backup
         .users
         .map_or("no users".to_owned(), |counts| counts.to_string());
-    let logins = match backup.logins {
+    let logins = match logins_from_wire(backup.logins).unwrap_or_default() {
         Logins::On => "its server asked for logins",
         Logins::Off => "its server asked for no login",
         Logins::Unknown => "it does not say whether its server asked for logins",
@@ -351,7 +349,7 @@ fn listed(backups: &[BackupSummary]) -> String {
         let rows: u64 = backup.collections.iter().map(|c| c.rows).sum();
         table.row([
             backup.name.clone(),
-            backup.ts.to_utc(),
+            utc(backup.timestamp),
             backup.collections.len().to_string(),
             rows.to_string(),
             size(backup.bytes),
@@ -403,19 +401,20 @@ pub fn json(report: &BackupReport, progress: &BackupProgress) -> String {
         let users = backup.users.map(|counts| {
             json!({ "users": counts.users, "roles": counts.roles, "privilege_groups": counts.groups, "api_keys": counts.keys })
         });
-        let logins = (backup.logins != Logins::Unknown).then_some(backup.logins == Logins::On);
+        let logins = logins_from_wire(backup.logins).unwrap_or_default();
+        let logins = (logins != Logins::Unknown).then_some(logins == Logins::On);
         json!({
-            "name": backup.name, "time": backup.ts.to_utc(), "timestamp": backup.ts.0, "release": backup.release,
+            "name": backup.name, "time": utc(backup.timestamp), "timestamp": backup.timestamp, "release": backup.release,
             "bytes": backup.bytes, "objects": backup.objects, "databases": backup.databases,
             "collections": collections.collect::<Vec<_>>(), "users": users, "logins": logins,
         })
     });
     let history = report.history.as_ref().map(|History { from, to, events }| {
         let event = |event: &HistoryEvent| {
-            json!({ "time": event.ts.to_utc(), "what": event.what, "restore_at": just_before(event), "delete_id": event.delete.map(|id| id.to_string()) })
+            json!({ "time": utc(event.timestamp), "what": event.what, "restore_at": just_before(event), "delete_id": event.delete().map(|id| id.to_string()) })
         };
         let events: Vec<_> = events.iter().map(event).collect();
-        json!({ "from": from.to_utc(), "to": to.to_utc(), "events": events })
+        json!({ "from": utc(*from), "to": utc(*to), "events": events })
     });
     let restored = report.restored.iter().map(|c| {
         json!({ "database": c.database, "name": c.name, "rows": c.rows, "previous": c.previous })
@@ -431,12 +430,12 @@ pub fn json(report: &BackupReport, progress: &BackupProgress) -> String {
         let mut shown = json!({ "deleted": deleted, "changed": changed, "unchanged": unchanged });
         if let Some(added) = added {
             shown["added"] = json!(added);
-            shown["undo_at"] = json!(undo_at.map(Timestamp::to_utc));
+            shown["undo_at"] = json!(undo_at.map(utc));
         }
         shown
     });
     let dropped = report.dropped.iter().map(|c| {
-        json!({ "database": c.database, "name": c.name, "dropped": c.dropped.to_utc(), "kept_until": c.kept_until.to_utc() })
+        json!({ "database": c.database, "name": c.name, "dropped": utc(c.dropped), "kept_until": utc(c.kept_until) })
     });
     let answer = json!({
         "dropped": dropped.collect::<Vec<_>>(),
@@ -451,6 +450,10 @@ pub fn json(report: &BackupReport, progress: &BackupProgress) -> String {
         "seconds": progress.elapsed.as_secs_f64(),
     });
     format!("{answer:#}\n")
+}
+
+fn utc(timestamp: u64) -> String {
+    Timestamp(timestamp).to_utc()
 }
 
 fn size(bytes: u64) -> String {

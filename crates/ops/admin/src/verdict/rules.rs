@@ -314,7 +314,7 @@ impl Assessment<'_> {
         let scheduled = schedules
             .iter()
             .map(|(it, _)| &it.template)
-            .find(|it| it.scopes.is_empty() && is_outside(&it.backup.location));
+            .find(|it| it.scopes.is_empty() && is_outside(&it.backup().location));
         let has_other_copy = !site.others.is_empty()
             || (copies.second_bucket_lag_ms.is_some()
                 && !is_in_own_bucket(config, &config.second_bucket.location));
@@ -338,7 +338,7 @@ impl Assessment<'_> {
                 self.concern(
                     Unsafe,
                     "this server has not completed a backup of everything yet",
-                    create_backup(&template.backup.location),
+                    create_backup(&template.backup().location),
                 );
             }
             (Some(newest), _) => {

@@ -13,15 +13,13 @@ use holdfast_meta::{
     Catalog, FormatLevel, LoadSpec, MemoryStore, MetaStore, RedbStore, RestoredCollection,
     origin::Origin,
 };
+use holdfast_proto::backup::BackupName;
 use holdfast_quorum_wal::registry::cluster_id;
 use holdfast_runtime::{Clock, Shutdown, SystemClock};
 use holdfast_settings::Config;
 use holdfast_storage::{Manifests, Mirror, Store, mirror::bootstrap::write};
 use holdfast_stores::{Claimant, DataDir, Locations};
-use holdfast_types::{
-    ChannelId, Code, Lsn, Timestamp,
-    backup::{BackupName, Logins},
-};
+use holdfast_types::{ChannelId, Code, Lsn, Timestamp, backup::Logins};
 
 /// Marks a data directory whose backup does not record whether its server required logins.
 const UNKNOWN_LOGINS: &str = "LOGINS-UNKNOWN";

@@ -39,7 +39,7 @@ impl Ties {
             ties.sites = others.map(|site| site.name.clone()).collect();
         }
         for schedule in recovered.outside_schedules().await? {
-            let backup = schedule.template.backup;
+            let backup = schedule.template.backup().clone();
             ties.schedules.push((backup.name, backup.location));
         }
         if intent.is_isolated {

@@ -10,11 +10,9 @@ use holdfast_backup::{BackedUpState, ExportedCollection, Progress};
 use holdfast_jobs::Claim;
 use holdfast_meta::{CollectionMeta, NameOf, check_name};
 use holdfast_node_api::coordinator::CollectionName;
+use holdfast_proto::backup::{BackupReport, BackupScope, Branch};
 use holdfast_storage::ObjectPath;
-use holdfast_types::{
-    ChannelId, Code, Failure, Lsn,
-    backup::{BackupReport, BackupScope, Branch},
-};
+use holdfast_types::{ChannelId, Code, Failure, Lsn, Timestamp};
 
 use super::{
     restore::{Naming, settle_ttl},
@@ -44,7 +42,7 @@ impl RestoreService {
         let database = branch.database.clone();
         let collection = branch.collection.clone();
         progress.enter("reading the state");
-        let pinned = match branch.at {
+        let pinned = match branch.at.map(Timestamp) {
             Some(at) => {
                 let name = CollectionName {
                     database,
@@ -53,10 +51,7 @@ impl RestoreService {
                 self.collection_at(&name, at).await?.0
             }
             None => {
-                let scope = BackupScope::Collection {
-                    database,
-                    collection,
-                };
+                let scope = BackupScope::of_collection(&database, &collection);
                 self.present_state(&[scope]).await?
             }
         };

@@ -4,10 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use holdfast_backup::{Backup, Lifecycle, Location, Progress};
 use holdfast_jobs::Claim;
-use holdfast_types::{
-    Code, Failure,
-    backup::{BackupName, BackupReport, NewBackup},
-};
+use holdfast_proto::backup::{BackupName, BackupReport, NewBackup};
+use holdfast_types::{Code, Failure, Timestamp};
 
 use super::{snapshots::check_not_of_snapshot, state::PinnedState};
 use crate::RestoreService;
@@ -24,8 +22,8 @@ impl RestoreService {
         progress: &Progress,
         claim: &Claim,
     ) -> Result<BackupReport, Failure> {
-        let BackupName { location, name } = &new.backup;
-        check_not_of_snapshot(&new.backup)?;
+        let BackupName { location, name } = new.backup();
+        check_not_of_snapshot(new.backup())?;
         self.parts.catalog.check_may_write_to(location).await?;
         let made = match location.as_str() {
             OWN_STORE => self.create_own_backup(new, progress, claim).await,
@@ -33,7 +31,7 @@ impl RestoreService {
         };
         let (backup, note) = match made {
             Err(failure) if claim.is_resumed() => {
-                let made = self.made_before(&new.backup, claim).await;
+                let made = self.made_before(new.backup(), claim).await;
                 (made.ok_or(failure)?, None)
             }
             made => made?,
@@ -41,7 +39,7 @@ impl RestoreService {
         if location != OWN_STORE && new.scopes.is_empty() && backup.left_out.is_empty() {
             self.parts
                 .catalog
-                .record_backup(&new.backup, backup.ts, |record| {
+                .record_backup(new.backup(), backup.ts, |record| {
                     record.has_everything = true;
                 })
                 .await?;
@@ -67,7 +65,7 @@ impl RestoreService {
         progress: &Progress,
         claim: &Claim,
     ) -> Result<(Backup, Option<String>), Failure> {
-        let BackupName { location, name } = &new.backup;
+        let BackupName { location, name } = new.backup();
         let locations = Arc::clone(&self.parts.locations);
         let place = location.clone();
         let objects = may_block(move || locations.for_backups(&place)).await?;
@@ -147,7 +145,7 @@ impl RestoreService {
         for tested in &report.backups {
             self.parts
                 .catalog
-                .record_backup(backup, tested.ts, |record| {
+                .record_backup(backup, Timestamp(tested.timestamp), |record| {
                     record.damage = report.damage.first().cloned();
                     record.passed_ms = record.damage.is_none().then_some(now_ms);
                 })

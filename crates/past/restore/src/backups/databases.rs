@@ -8,10 +8,8 @@ use holdfast_meta::{
     DatabaseMeta,
     keyring::{CIPHER_ENABLED, CIPHER_KEY, is_cipher_property},
 };
-use holdfast_types::{
-    Code, Failure,
-    backup::{BackupReport, BackupScope, Restore},
-};
+use holdfast_proto::backup::{BackupReport, BackupScope, Restore};
+use holdfast_types::{Code, Failure};
 
 use super::restore::Selected;
 use crate::RestoreService;
@@ -138,7 +136,10 @@ impl RestoreService {
         database: &DatabaseMeta,
         restore: &Restore,
     ) -> Result<Option<String>, Failure> {
-        let is_whole = !matches!(restore.scope, Some(BackupScope::Collection { .. }));
+        let is_whole = !restore
+            .scope
+            .as_ref()
+            .is_some_and(BackupScope::is_collection);
         let name = restore.to_database.as_ref().unwrap_or(&database.name);
         self.restore_database(database, name, is_whole).await
     }
@@ -189,13 +190,9 @@ pub(super) fn databases<'b>(
     backup: &'b Backup,
     restore: &'b Restore,
 ) -> impl Iterator<Item = &'b DatabaseMeta> {
+    let scope = restore.scope.as_ref();
     backup
         .databases
         .iter()
-        .filter(|database| match &restore.scope {
-            None => true,
-            Some(BackupScope::Database(name) | BackupScope::Collection { database: name, .. }) => {
-                *name == database.name
-            }
-        })
+        .filter(move |database| scope.is_none_or(|scope| scope.database == database.name))
 }

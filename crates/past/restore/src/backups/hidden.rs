@@ -21,7 +21,8 @@ use std::{
 use holdfast_backup::ExportedCollection;
 use holdfast_meta::{CollectionMeta, LoadSpec, Moment};
 use holdfast_node_api::coordinator::{CollectionName, OpenMomentRequest};
-use holdfast_types::{Code, CollectionId, Failure, Timestamp, backup::BackupReport};
+use holdfast_proto::backup::BackupReport;
+use holdfast_types::{Code, CollectionId, Failure, Timestamp};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     sync::{Notify, watch},

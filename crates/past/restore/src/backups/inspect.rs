@@ -11,7 +11,8 @@ use std::{
 use futures::future::join_all;
 use holdfast_meta::BackupRecord;
 use holdfast_node_api::coordinator::InspectedBackup;
-use holdfast_types::{Code, Failure, Timestamp, backup::BackupName};
+use holdfast_proto::backup::BackupName;
+use holdfast_types::{Code, Failure, Timestamp};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 

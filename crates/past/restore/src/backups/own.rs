@@ -2,7 +2,8 @@
 
 use holdfast_backup::{Backup, Progress};
 use holdfast_jobs::Claim;
-use holdfast_types::{Failure, backup::NewBackup};
+use holdfast_proto::backup::NewBackup;
+use holdfast_types::Failure;
 
 use super::state::PinnedState;
 use crate::RestoreService;
@@ -31,7 +32,7 @@ impl RestoreService {
         progress: &Progress,
         claim: &Claim,
     ) -> Result<(Backup, Option<String>), Failure> {
-        let mut making = self.own_backups.begin(&new.backup.name).await?;
+        let mut making = self.own_backups.begin(&new.backup().name).await?;
         progress.enter("reading the state");
         let (
             PinnedState {

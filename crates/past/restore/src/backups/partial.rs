@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use holdfast_backup::{BackedUpState, Backup, Begun, LeftOut, Location, Progress};
 use holdfast_meta::{CollectionMeta, DatabaseMeta};
+use holdfast_proto::backup::BackupReport;
 use holdfast_storage::ObjectPath;
-use holdfast_types::{Code, Failure, backup::BackupReport};
+use holdfast_types::{Code, Failure};
 
 use super::restore::Selected;
 use crate::{RestoreService, scrub::Pass};

@@ -4,10 +4,8 @@ use holdfast_backup::{BackedUpState, Progress};
 use holdfast_jobs::Claim;
 use holdfast_meta::{NameOf, check_name};
 use holdfast_node_api::coordinator::CollectionName;
-use holdfast_types::{
-    Code, Failure,
-    backup::{BackupReport, BackupScope, RestoreAt},
-};
+use holdfast_proto::backup::{BackupReport, BackupScope, RestoreAt, RestoreDropped};
+use holdfast_types::{Code, Failure, Timestamp};
 
 use super::{
     restore::{Destination, Naming, settle_ttl},
@@ -33,6 +31,7 @@ impl RestoreService {
             to_collection,
             drops_ttl,
         } = restore;
+        let at = Timestamp(*at);
         let to = Destination::of(
             scope.as_ref(),
             to_database.as_deref(),
@@ -43,19 +42,16 @@ impl RestoreService {
         progress.enter("reading the state");
         // For several collections, read the state even if all are published, to report those that
         // were left out.
-        let pinned = match scope {
-            None => self.collections_at(None, *at).await?,
-            Some(BackupScope::Database(name)) => self.collections_at(Some(name), *at).await?,
-            Some(BackupScope::Collection { .. }) if before.is_all => return Ok(before.report),
-            Some(BackupScope::Collection {
-                database,
-                collection,
-            }) => {
+        let pinned = match scope.as_ref().map(BackupScope::names) {
+            None => self.collections_at(None, at).await?,
+            Some((name, None)) => self.collections_at(Some(name), at).await?,
+            Some((_, Some(_))) if before.is_all => return Ok(before.report),
+            Some((database, Some(collection))) => {
                 let asked = CollectionName {
-                    database: database.clone(),
-                    collection: collection.clone(),
+                    database: database.to_owned(),
+                    collection: collection.to_owned(),
                 };
-                let (pinned, name) = self.collection_at(&asked, *at).await?;
+                let (pinned, name) = self.collection_at(&asked, at).await?;
                 let to = Destination {
                     database: Some(to.database.unwrap_or(database)),
                     collection: Some(to.collection.unwrap_or(&name)),
@@ -77,36 +73,29 @@ impl RestoreService {
     /// Brings back a dropped database or collection, or a partition of one that exists.
     pub(super) async fn restore_dropped(
         &self,
-        scope: &BackupScope,
-        partition: Option<&str>,
-        to: Destination<'_>,
+        restore: &RestoreDropped,
         progress: &Progress,
         claim: &Claim,
     ) -> Result<BackupReport, Failure> {
+        let scope = restore.required_scope()?;
+        let to = Destination::of(
+            Some(scope),
+            restore.to_database.as_deref(),
+            restore.to_collection.as_deref(),
+            restore.drops_ttl,
+        )?;
         let before = self.published_before(claim).await?;
         if before.is_all {
             return Ok(before.report);
         }
         progress.enter("reading the state");
         let reading = Box::pin(async {
-            match (scope, partition) {
-                (
-                    BackupScope::Collection {
-                        database,
-                        collection,
-                    },
-                    Some(partition),
-                ) => {
+            match (scope.names(), restore.partition.as_deref()) {
+                ((database, Some(collection)), Some(partition)) => {
                     self.state_with_partition(database, collection, partition)
                         .await
                 }
-                (
-                    BackupScope::Collection {
-                        database,
-                        collection,
-                    },
-                    None,
-                ) => {
+                ((database, Some(collection)), None) => {
                     let name = to.name_of(database, collection);
                     if self.resolve(&name).is_ok() {
                         return Err(Failure::invalid(format!(
@@ -116,8 +105,8 @@ impl RestoreService {
                     }
                     self.dropped_state(scope).await
                 }
-                (BackupScope::Database(_), None) => self.dropped_state(scope).await,
-                (BackupScope::Database(_), Some(_)) => Err(Failure::invalid(
+                ((_, None), None) => self.dropped_state(scope).await,
+                ((_, None), Some(_)) => Err(Failure::invalid(
                     "a partition belongs to a collection: name that",
                 )),
             }

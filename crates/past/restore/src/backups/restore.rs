@@ -15,11 +15,12 @@ use holdfast_meta::{
     property,
 };
 use holdfast_node_api::coordinator::CollectionName;
+use holdfast_proto::backup::{
+    BackupReport, BackupScope, Restore, RestoredCollection, logins_to_wire,
+};
 use holdfast_storage::space::SpaceReservation;
 use holdfast_types::{
-    ChannelId, Code, CollectionId, Failure, Lsn, Timestamp,
-    backup::{BackupReport, BackupScope, Logins, Restore, RestoredCollection},
-    limits::MAX_NAME_LENGTH,
+    ChannelId, Code, CollectionId, Failure, Lsn, Timestamp, backup::Logins, limits::MAX_NAME_LENGTH,
 };
 
 use super::{
@@ -59,7 +60,7 @@ impl<'d> Destination<'d> {
         collection: Option<&'d str>,
         drops_ttl: bool,
     ) -> Result<Self, Failure> {
-        if collection.is_some() && !matches!(scope, Some(BackupScope::Collection { .. })) {
+        if collection.is_some() && !scope.is_some_and(BackupScope::is_collection) {
             return Err(Failure::invalid("only one collection can get another name"));
         }
         if database.is_some() && scope.is_none() {
@@ -99,8 +100,8 @@ impl RestoreService {
         progress: &Progress,
         claim: &Claim,
     ) -> Result<BackupReport, Failure> {
-        let location = self.open_location(&restore.backup.location).await?;
-        let backup = location.read(&restore.backup.name).await?;
+        let location = self.open_location(&restore.backup().location).await?;
+        let backup = location.read(&restore.backup().name).await?;
         let hold = self.hold_backup(&location, &backup, claim).await;
         let restored =
             Box::pin(self.restore_held(location, backup, restore, progress, claim)).await;
@@ -156,7 +157,7 @@ impl RestoreService {
         let _one_at_a_time = claim.lock(&self.restore_lock).await;
         self.give_up_unfinished().await?;
         let mut report = BackupReport {
-            source_logins: Some(backup.logins),
+            source_logins: logins_to_wire(backup.logins),
             ..BackupReport::default()
         };
         let selected = select(&backup, restore)?;
@@ -640,12 +641,11 @@ fn select<'b>(backup: &'b Backup, restore: &Restore) -> Result<Vec<Selected<'b>>
     if selected.is_empty() && !lacking.is_empty() {
         return Err(all_damaged(&lacking).within("restore an older backup"));
     }
-    let what = match scope {
-        Some(BackupScope::Collection {
-            database,
-            collection,
-        }) if selected.is_empty() => format!("collection {collection} of database {database}"),
-        Some(BackupScope::Database(database)) if databases(backup, restore).next().is_none() => {
+    let what = match scope.as_ref().map(BackupScope::names) {
+        Some((database, Some(collection))) if selected.is_empty() => {
+            format!("collection {collection} of database {database}")
+        }
+        Some((database, None)) if databases(backup, restore).next().is_none() => {
             format!("database {database}")
         }
         _ => return Ok(selected),

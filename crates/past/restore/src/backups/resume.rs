@@ -14,10 +14,8 @@ use holdfast_backup::Backup;
 use holdfast_jobs::Claim;
 use holdfast_meta::CollectionMeta;
 use holdfast_node_api::coordinator::CollectionName;
-use holdfast_types::{
-    CollectionId, Failure, Timestamp,
-    backup::{BackupName, BackupReport, RestoredCollection},
-};
+use holdfast_proto::backup::{BackupName, BackupReport, RestoredCollection};
+use holdfast_types::{CollectionId, Failure, Timestamp};
 
 use super::restore::{Selected, name_of_state};
 use crate::RestoreService;

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_backup::{Backup, Location};
 use holdfast_meta::{Retention, Schedule, ScheduleStatus};
-use holdfast_types::{Code, Failure, backup::BackupName};
+use holdfast_proto::backup::BackupName;
+use holdfast_types::{Code, Failure};
 
 use crate::RestoreService;
 
@@ -78,7 +79,7 @@ impl RestoreService {
         status: &ScheduleStatus,
     ) -> Result<Option<BackupName>, Failure> {
         let location = self
-            .open_location(&schedule.template.backup.location)
+            .open_location(&schedule.template.backup().location)
             .await?;
         let (mut complete, unfinished) = location.names().await?;
         let mut stalled = unfinished.clone();
@@ -138,7 +139,10 @@ impl RestoreService {
         if schedule.retention == Retention::default() {
             return Ok(Vec::new());
         }
-        let location = match self.open_location(&schedule.template.backup.location).await {
+        let location = match self
+            .open_location(&schedule.template.backup().location)
+            .await
+        {
             // The location was emptied, and the next backup creates it again.
             Err(gone) if gone.code == Code::InvalidArgument => {
                 return Ok(before.forgotten_ms.clone());

@@ -30,14 +30,13 @@ use holdfast_node_api::{
     coordinator::CollectionName,
     write::{EncodedRows, WritePart, WriteRequest},
 };
+use holdfast_proto::backup::{BackupReport, BackupScope, RestoreRows, RestoredRows};
 use holdfast_runtime::CpuPool;
 use holdfast_scan::{Query, in_namespace, open_any_size};
 use holdfast_segment::{QuerySpec, Rows, SealedSegment};
 use holdfast_types::{
     Code, Coded, CollectionId, CollectionSchema, Failure, Namespace, PartitionId, Pk, PkList,
-    Timestamp, Zone,
-    backup::{BackupReport, BackupScope, RestoreRows, RestoredRows},
-    columns,
+    Timestamp, Zone, columns,
 };
 
 use self::fields::FieldMap;
@@ -115,6 +114,7 @@ impl RestoreService {
             is_dry_run,
             bytes_per_second,
         } = restore;
+        let at = Timestamp(*at);
         let name = CollectionName {
             database: database.clone(),
             collection: collection.clone(),
@@ -128,7 +128,7 @@ impl RestoreService {
             )));
         }
         progress.enter("reading the state");
-        let (past, _) = self.collection_at(&name, *at).await?;
+        let (past, _) = self.collection_at(&name, at).await?;
         let then = past.only()?;
         let filter = self.parts.store.keys().decrypt_text(filter).await?;
         let mut filter = parse(&filter, &then.meta.schema, &then.meta.zone())?;
@@ -138,7 +138,7 @@ impl RestoreService {
         let request = Request {
             name,
             target: today.id,
-            at: *at,
+            at,
             namespace,
             filter: Some(filter),
             is_dry_run: *is_dry_run,
@@ -167,10 +167,7 @@ impl RestoreService {
             throttle,
         } = request;
         let collection = name.collection;
-        let scopes = [BackupScope::Collection {
-            database: name.database,
-            collection: collection.clone(),
-        }];
+        let scopes = [BackupScope::of_collection(&name.database, &collection)];
         let present = self.present_state(&scopes).await?;
         let now = present.only()?;
         if now.meta.id != target {

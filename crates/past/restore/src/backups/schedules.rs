@@ -10,11 +10,9 @@ use std::{collections::HashSet, time::Duration};
 use futures::future::join_all;
 use holdfast_backup::Progress;
 use holdfast_meta::{Job, JobState, Schedule, ScheduleStep, StoredSchedule, Transition, Work};
+use holdfast_proto::backup::{BackupOutcome, BackupTask, NewBackup, Problem};
 use holdfast_runtime::Shutdown;
-use holdfast_types::{
-    Code, Failure,
-    backup::{BackupOutcome, BackupTask, NewBackup},
-};
+use holdfast_types::{Code, Failure};
 use tokio::time::{sleep, timeout};
 
 use crate::{RestoreService, metrics};
@@ -123,7 +121,7 @@ impl RestoreService {
         let is_idle = status.backup.job.is_none() && status.deletion.job.is_none();
         if is_idle && schedule.next_backup(&status, now_ms) <= now_ms {
             let task = work_of(BackupTask::Create(NewBackup {
-                backup: schedule.backup_at(now_ms),
+                backup: Some(schedule.backup_at(now_ms)),
                 ..schedule.template.clone()
             }));
             jobs.push(self.job_of(&mut status.backup, task, now_ms).await?);
@@ -141,8 +139,8 @@ impl RestoreService {
         {
             let age = Duration::from_millis(tiering.after_ms);
             let work = Work::Transition(Transition {
-                location: schedule.template.backup.location.clone(),
-                class: tiering.class.clone(),
+                location: schedule.template.backup().location.clone(),
+                storage_class: tiering.class.clone(),
                 before_ms: self.parts.clock.unix_ms_ago(age),
                 moved: 0,
             });
@@ -209,7 +207,7 @@ impl RestoreService {
                 JobState::Completed => {
                     match catalog.backup_job(&job).await?.and_then(|it| it.outcome) {
                         Some(BackupOutcome::Done(report)) => report.damage.into_iter().next(),
-                        Some(BackupOutcome::Failed { message, .. }) => Some(message),
+                        Some(BackupOutcome::Failed(Problem { message, .. })) => Some(message),
                         None => None,
                     }
                 }

@@ -15,13 +15,11 @@ use holdfast_meta::{
     CollectionSnapshot, NameOf, Work, check_name, snapshot_exists, snapshot_not_found,
 };
 use holdfast_node_api::coordinator::CollectionName;
-use holdfast_types::{
-    Code, CollectionId, Failure,
-    backup::{
-        BackupName, BackupReport, BackupScope, BackupTask, NewBackup, NewSnapshot, Restore,
-        RestoreAt, RestoreSnapshot,
-    },
+use holdfast_proto::backup::{
+    BackupName, BackupReport, BackupScope, BackupTask, NewBackup, NewSnapshot, Restore, RestoreAt,
+    RestoreSnapshot,
 };
+use holdfast_types::{Code, CollectionId, Failure};
 
 use super::{
     restore::{Naming, Selected},
@@ -58,6 +56,7 @@ impl RestoreService {
             name,
             description,
         } = new.clone();
+        let collection = CollectionId(collection);
         let catalog = &self.parts.catalog;
         let definitions = catalog.snapshot();
         check_name(NameOf::Snapshot, &name)?;
@@ -81,17 +80,15 @@ impl RestoreService {
             Err(none) if none.code == Code::InvalidArgument => {
                 let database = definitions.database_by_id(meta.database);
                 let new = NewBackup {
-                    backup: BackupName {
+                    backup: Some(BackupName {
                         location: String::new(),
                         name: backup,
-                    },
-                    scopes: vec![BackupScope::Collection {
-                        database: database.map(|found| found.name.clone()).unwrap_or_default(),
-                        collection: meta.name.clone(),
-                    }],
-                    with_users: false,
-                    is_full: false,
-                    bytes_per_second: None,
+                    }),
+                    scopes: vec![BackupScope::of_collection(
+                        database.map_or("", |found| &found.name),
+                        &meta.name,
+                    )],
+                    ..NewBackup::default()
                 };
                 self.create_own_backup(&new, progress, claim).await?.0
             }
@@ -149,7 +146,7 @@ impl RestoreService {
         let snapshot = self
             .parts
             .catalog
-            .collection_snapshot(collection, &name)
+            .collection_snapshot(CollectionId(collection), &name)
             .await?;
         let snapshot = snapshot.ok_or_else(|| snapshot_not_found(&name))?;
         let location = self.own_backups.place().await?;
@@ -214,7 +211,7 @@ impl RestoreService {
         let brings_back = matches!(
             &claim.job().work,
             Work::Backup(
-                BackupTask::RestoreDropped { .. }
+                BackupTask::RestoreDropped(_)
                     | BackupTask::RestoreAt(RestoreAt {
                         to_database: None,
                         to_collection: None,

@@ -4,10 +4,10 @@
 use futures::{FutureExt, future::BoxFuture};
 use holdfast_access::privilege::ANY;
 use holdfast_backup::snapshots::backup_of;
-use holdfast_types::{
-    DatabaseId, Failure,
-    backup::{BackupName, BackupTask, Branch, EarlierState, Restore, RestoreAt, RestoreSnapshot},
+use holdfast_proto::backup::{
+    BackupName, BackupTask, Branch, EarlierState, Restore, RestoreAt, RestoreSnapshot,
 };
+use holdfast_types::{CollectionId, DatabaseId, Failure, Timestamp};
 
 use crate::RestoreService;
 
@@ -56,18 +56,16 @@ impl RestoreService {
                 ..
             }) => (scope.names(), Some(*at)),
             BackupTask::RestoreRows(it) => ((&*it.database, Some(&*it.collection)), Some(it.at)),
-            BackupTask::RestoreNamespace(it) => match &it.from {
-                EarlierState::Moment(at) => ((&*it.database, Some(&*it.collection)), Some(*at)),
+            BackupTask::RestoreNamespace(it) => match it.earlier_state()? {
+                EarlierState::At(at) => ((&*it.database, Some(&*it.collection)), Some(*at)),
                 EarlierState::Backup(backup) => {
                     let found = self.backed_up_database(backup, &it.database).await?;
                     return Ok(found.map(|id| vec![id]));
                 }
             },
             BackupTask::UndoDelete(it) => return self.databases_during(it).await.map(Some),
-            BackupTask::RestoreDropped {
-                scope, partition, ..
-            } => {
-                return Ok(Some(match (scope.names(), partition) {
+            BackupTask::RestoreDropped(it) => {
+                return Ok(Some(match (it.required_scope()?.names(), &it.partition) {
                     ((database, Some(collection)), Some(partition)) => vec![
                         self.database_of_partition(database, collection, partition)
                             .await?,
@@ -76,23 +74,23 @@ impl RestoreService {
                 }));
             }
             BackupTask::Restore(Restore {
-                backup,
+                backup: Some(backup),
                 scope: Some(scope),
                 ..
             }) => {
                 return Ok(self
-                    .backed_up_database(backup, scope.names().0)
+                    .backed_up_database(backup, &scope.database)
                     .await?
                     .map(|id| vec![id]));
             }
             // An undo stays within one database, and the reports of the other two name their
             // databases.
-            BackupTask::Undo { .. }
-            | BackupTask::History { .. }
-            | BackupTask::ListDropped { .. } => return Ok(Some(Vec::new())),
+            BackupTask::Undo(_) | BackupTask::History(_) | BackupTask::ListDropped(_) => {
+                return Ok(Some(Vec::new()));
+            }
             _ => return Ok(None),
         };
-        Ok(Some(match at {
+        Ok(Some(match at.map(Timestamp) {
             Some(at) => vec![self.database_at(database, collection, at).await?],
             None => Vec::new(),
         }))
@@ -124,7 +122,7 @@ impl RestoreService {
         let found = self
             .parts
             .catalog
-            .collection_snapshot(restore.collection, &restore.name);
+            .collection_snapshot(CollectionId(restore.collection), &restore.name);
         let Some(snapshot) = found.await? else {
             return Ok(Vec::new());
         };

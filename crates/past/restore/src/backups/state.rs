@@ -12,12 +12,10 @@ use holdfast_meta::{
     CatalogSnapshot, CollectionMeta, DatabaseMeta, format_level::cluster_id_in, keys,
 };
 use holdfast_node_api::read::Guarantee;
+use holdfast_proto::backup::{BackupScope, NewBackup};
 use holdfast_storage::mirror::Position;
 use holdfast_storage::{Manifest, decode_manifest, gc::Pin};
-use holdfast_types::{
-    Code, CollectionId, Failure, Timestamp,
-    backup::{BackupScope, Logins, NewBackup},
-};
+use holdfast_types::{Code, CollectionId, Failure, Timestamp, backup::Logins};
 
 use super::{partial::leave_out, trial::is_trial};
 use crate::{RestoreService, STORE_WAIT};
@@ -326,17 +324,14 @@ pub(crate) fn select(
     let mut databases: BTreeSet<&str> = BTreeSet::new();
     let mut ids: BTreeSet<CollectionId> = BTreeSet::new();
     for scope in scopes {
-        match scope {
-            BackupScope::Database(database) => {
-                databases.insert(database);
+        let (database, only) = scope.names();
+        databases.insert(database);
+        match only {
+            None => {
                 let all = snapshot.collections_of(database)?;
                 ids.extend(all.iter().map(|meta| meta.id));
             }
-            BackupScope::Collection {
-                database,
-                collection,
-            } => {
-                databases.insert(database);
+            Some(collection) => {
                 ids.insert(snapshot.resolve(database, collection)?.id);
             }
         }

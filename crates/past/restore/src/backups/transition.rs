@@ -20,7 +20,8 @@ impl RestoreService {
     ) -> Result<(), Failure> {
         let locations = Arc::clone(&self.parts.locations);
         let it = transition.clone();
-        let class = may_block(move || locations.storage_class(&it.location, &it.class)).await?;
+        let class =
+            may_block(move || locations.storage_class(&it.location, &it.storage_class)).await?;
         let location = self.open_location(&transition.location).await?;
         let progress = Progress::new(None);
         let moved = tokio::select! {

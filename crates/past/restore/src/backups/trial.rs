@@ -14,10 +14,8 @@ use holdfast_meta::{
     property::{TTL, TTL_FIELD},
 };
 use holdfast_node_api::coordinator::CollectionName;
-use holdfast_types::{
-    Code, Failure,
-    backup::{BackupName, BackupReport},
-};
+use holdfast_proto::backup::{BackupName, BackupReport};
+use holdfast_types::{Code, Failure};
 
 use super::{
     restore::{Selected, name_of_state},

@@ -2,15 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use holdfast_backup::Location;
+use holdfast_backup::{Backup, Location};
 use holdfast_crypto::KeyId;
 use holdfast_meta::keyring::Keyring;
 use holdfast_node_api::coordinator::{KeyUsage, KeyUsageReport, RootKeyUsage, ScrubRequest};
-use holdfast_storage::{ObjectInfo, paths::ObjectName};
+use holdfast_storage::{Digest, ObjectInfo, paths::ObjectName};
 use holdfast_types::{Code, DatabaseId, Failure};
 use tokio::time::timeout;
 
-use super::{Pass, needed::Checklist, pass::ARRIVAL_MAX, unless_damaged, used_locations};
+use super::{Pass, needed::Checklist, pass::ARRIVAL_MAX, used_locations};
 use crate::RestoreService;
 
 /// Files and bytes by database, key and place.
@@ -118,10 +118,16 @@ impl RestoreService {
         }
 
         if let Some(own) = self.own_backups.used_place().await? {
-            note(
-                "own backups",
-                self.count_backups(&own, "own backups", &mut counts).await,
-            );
+            let counting = async {
+                let mut seen = HashSet::new();
+                for name in own.names().await?.0 {
+                    let backup = own.read(&name).await?;
+                    self.count_backup(&own, &backup, "own backups", &mut seen, &mut counts)
+                        .await?;
+                }
+                Ok(())
+            };
+            note("own backups", Box::pin(counting).await);
         }
         let mut root_keys = Vec::new();
         // The rows of a dropped database may be in the archive alone, which has no files that are counted.
@@ -163,16 +169,8 @@ impl RestoreService {
                     }
                     opened => opened?,
                 };
-                let (complete, unfinished) = location.names().await?;
-                root_keys.extend(root_keys_of(&location, complete).await?);
-                self.count_backups(&location, &place, &mut counts).await?;
-                match unfinished.first() {
-                    Some(name) => Err(Failure::new(
-                        Code::Conflict,
-                        format!("backup {name} is unfinished, and may need other root keys"),
-                    )),
-                    None => Ok(()),
-                }
+                self.count_location(&location, &place, &mut counts, &mut root_keys)
+                    .await
             };
             note(&place, Box::pin(counting).await);
         }
@@ -183,25 +181,76 @@ impl RestoreService {
         })
     }
 
-    /// Goes by the names of databases, because a restore gives them new ids.
-    async fn count_backups(
+    /// Counts the files of the backups in a location, and adds the root keys that open them.
+    async fn count_location(
         &self,
         location: &Location,
         place: &str,
         counts: &mut Counts,
+        root_keys: &mut Vec<RootKeyUsage>,
+    ) -> Result<(), Failure> {
+        let (complete, unfinished) = location.names().await?;
+        let mut by_key: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        let mut seen = HashSet::new();
+        // Damage ends the counting, but must not hide the root keys of the other backups.
+        let mut counted = Ok(());
+        for name in complete {
+            let backup = match location.read(&name).await {
+                Err(damaged) if damaged.code == Code::Corrupt => {
+                    counted = counted.and(Err(damaged));
+                    continue;
+                }
+                backup => backup?,
+            };
+            let needed: HashSet<_> = backup
+                .decoded_keyrings()?
+                .iter()
+                .flat_map(Keyring::root_keys)
+                .collect();
+            for root_key in needed {
+                by_key.entry(root_key).or_default().push(name.clone());
+            }
+            if counted.is_ok() {
+                counted = self
+                    .count_backup(location, &backup, place, &mut seen, counts)
+                    .await;
+            }
+        }
+        for (root_key, backups) in by_key {
+            let needed_by = format!("{} in {}", describe(&backups), location.name());
+            root_keys.push(RootKeyUsage {
+                root_key,
+                needed_by,
+            });
+        }
+        counted?;
+        match unfinished.first() {
+            Some(name) => Err(Failure::new(
+                Code::Conflict,
+                format!("backup {name} is unfinished, and may need other root keys"),
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Counts the files of a backup that were not `seen` in another. It goes by the names of
+    /// databases, because a restore gives them new ids.
+    async fn count_backup(
+        &self,
+        location: &Location,
+        backup: &Backup,
+        place: &str,
+        seen: &mut HashSet<(DatabaseId, Digest)>,
+        counts: &mut Counts,
     ) -> Result<(), Failure> {
         let snapshot = self.parts.catalog.snapshot();
-        let mut seen = HashSet::new();
-        for name in location.names().await?.0 {
-            let backup = location.read(&name).await?;
-            for collection in &backup.collections {
-                let Ok(database) = snapshot.database(backup.database_of(collection)) else {
-                    continue;
-                };
-                for file in location.files(collection).await? {
-                    if seen.insert((database.id, file.blake3)) {
-                        counts.add(database.id, &file, place);
-                    }
+        for collection in &backup.collections {
+            let Ok(database) = snapshot.database(backup.database_of(collection)) else {
+                continue;
+            };
+            for file in location.files(collection).await? {
+                if seen.insert((database.id, file.blake3)) {
+                    counts.add(database.id, &file, place);
                 }
             }
         }
@@ -209,36 +258,11 @@ impl RestoreService {
     }
 }
 
-/// The backups in a location that each root key opens.
-async fn root_keys_of(
-    location: &Location,
-    backups: Vec<String>,
-) -> Result<Vec<RootKeyUsage>, Failure> {
-    let mut by_key: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for name in backups {
-        // Counting the files reports a damaged backup.
-        let Some(backup) = unless_damaged(location.read(&name).await)? else {
-            continue;
-        };
-        let root_keys: HashSet<_> = backup
-            .decoded_keyrings()?
-            .iter()
-            .flat_map(Keyring::root_keys)
-            .collect();
-        for root_key in root_keys {
-            by_key.entry(root_key).or_default().push(name.clone());
-        }
+/// Names a few backups, or the first and the last of many.
+fn describe(backups: &[String]) -> String {
+    match backups {
+        [only] => format!("backup {only}"),
+        [first, _, _, .., last] => format!("{} backups from {first} to {last}", backups.len()),
+        few => format!("backups {}", few.join(", ")),
     }
-    let usage = |(root_key, backups): (String, Vec<String>)| {
-        let names = match &backups[..] {
-            [only] => format!("backup {only}"),
-            [first, _, _, .., last] => format!("{} backups from {first} to {last}", backups.len()),
-            few => format!("backups {}", few.join(", ")),
-        };
-        RootKeyUsage {
-            root_key,
-            needed_by: format!("{names} in {}", location.name()),
-        }
-    };
-    Ok(by_key.into_iter().map(usage).collect())
 }

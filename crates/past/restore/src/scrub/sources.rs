@@ -159,7 +159,7 @@ pub async fn used_locations(
     let remembered = decode(meta.get(keys::BACKUP_LOCATIONS).await?.as_ref());
     let scheduled = schedules
         .into_iter()
-        .map(|it| it.schedule.template.backup.location);
+        .map(|it| it.schedule.template.backup().location.clone());
     Ok(scheduled.chain(remembered).collect())
 }
 

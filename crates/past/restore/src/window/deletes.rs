@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, HashSet, btree_map::Entry};
 
 use holdfast_history::{Change, Decoder};
 use holdfast_meta::CollectionMeta;
+use holdfast_proto::backup::UndoDelete;
 use holdfast_runtime::{MemoryKind, Reservation};
 use holdfast_storage::history::Subject;
 use holdfast_types::{
     ChannelId, Code, Coded, DatabaseId, Failure, FieldId, Lsn, Pk, PkList, Timestamp,
-    backup::{DeleteId, UndoDelete},
+    backup::DeleteId,
 };
 
 use super::records::gap_as_damage;
@@ -156,16 +157,17 @@ impl RestoreService {
         &self,
         undo: &UndoDelete,
     ) -> Result<Vec<DatabaseId>, Failure> {
+        let id = undo.delete_id()?;
         let past = self.past().await?;
         let today = past.snapshot.resolve(&undo.database, &undo.collection)?;
         let changes: Vec<_> = past
             .listing
-            .changes(Subject::Collection(today.id), just_before(undo.id.first))
+            .changes(Subject::Collection(today.id), just_before(id.first))
             .collect();
         let mut databases = vec![today.database];
         for ts in changes {
             databases.extend(self.before(today.id, ts).await?.1.map(|then| then.database));
-            if ts > undo.id.last {
+            if ts > id.last {
                 break;
             }
         }

@@ -7,11 +7,9 @@ use std::{
 };
 
 use holdfast_meta::{CollectionMeta, DatabaseMeta, Definition};
+use holdfast_proto::backup::{BackupReport, BackupScope, DroppedCollection};
 use holdfast_storage::history::Subject;
-use holdfast_types::{
-    Code, Coded, CollectionId, DatabaseId, Failure, Timestamp,
-    backup::{BackupReport, BackupScope, DroppedCollection},
-};
+use holdfast_types::{Code, Coded, CollectionId, DatabaseId, Failure, Timestamp};
 
 use super::{concerns_one, left_out_because, moments::Past, names::Unreadable, replay::Target};
 use crate::{RestoreService, backups::PinnedState};
@@ -148,10 +146,10 @@ impl RestoreService {
                 .min(Timestamp::MAX.unix_ms());
             report.dropped.push(DroppedCollection {
                 database: database.clone(),
-                database_id: meta.database,
+                database_id: meta.database.0,
                 name: meta.name,
-                dropped: ts,
-                kept_until: Timestamp::from_unix_ms(until),
+                dropped: ts.0,
+                kept_until: Timestamp::from_unix_ms(until).0,
             });
         }
         Ok(report)

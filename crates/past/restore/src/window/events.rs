@@ -10,11 +10,9 @@ use std::{
 
 use holdfast_history::{Change, Decoder};
 use holdfast_meta::{CollectionMeta, differences};
+use holdfast_proto::backup::{BackupReport, History, HistoryEvent};
 use holdfast_storage::history::{Entry, Kind, Subject};
-use holdfast_types::{
-    ChannelId, Code, CollectionId, Failure, Timestamp,
-    backup::{BackupReport, DeleteId, History, HistoryEvent},
-};
+use holdfast_types::{ChannelId, Code, CollectionId, Failure, Timestamp, backup::DeleteId};
 
 use super::{
     deletes::{LARGE_KEYS, deleted_keys},
@@ -61,10 +59,10 @@ impl Incarnation {
         let mut later = self.changes.iter().filter(|(changed, _)| *changed >= ts);
         let then = later.find_map(|(_, before)| before.as_ref());
         HistoryEvent {
-            ts,
+            timestamp: ts.0,
             what,
-            delete: None,
-            database: then.unwrap_or(&self.meta).database,
+            delete_id: String::new(),
+            database_id: then.unwrap_or(&self.meta).database.0,
         }
     }
 }
@@ -136,7 +134,7 @@ impl RestoreService {
             let Some(old) = self.replaced(&past, &it).await? else {
                 break;
             };
-            events.retain(|event| event.ts != from);
+            events.retain(|event| event.timestamp != from.0);
             events.push(it.event(from, "restored in place".to_owned()));
             match self.first_restorable(&past, &old, &mut report).await {
                 Ok(first) if first < from => (from, it) = (first, old),
@@ -160,9 +158,13 @@ impl RestoreService {
                 report.notes.push(format!("moments between {after} and {until} can't be restored: the second bucket missed when schemas changed"));
             }
         }
-        events.sort_by_key(|event| event.ts);
+        events.sort_by_key(|event| event.timestamp);
         Ok(BackupReport {
-            history: Some(History { from, to, events }),
+            history: Some(History {
+                from: from.0,
+                to: to.0,
+                events,
+            }),
             ..report
         })
     }
@@ -218,11 +220,12 @@ impl RestoreService {
             .removals(past, meta, deletes_since.max(from), *until)
             .await;
         for run in or_damage(found, "deletes are not shown", damage)?.largest_runs() {
+            let mut event = it.event(run.id.first, run.describe());
             let can_undo = *until == past.now && meta.truncated < run.id.first;
-            events.push(HistoryEvent {
-                delete: can_undo.then_some(run.id),
-                ..it.event(run.id.first, run.describe())
-            });
+            if can_undo {
+                event.delete_id = run.id.to_string();
+            }
+            events.push(event);
         }
         Ok(events)
     }

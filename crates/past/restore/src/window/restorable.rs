@@ -6,12 +6,13 @@ use std::collections::{BTreeMap, HashSet, btree_map};
 use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt, stream};
+use holdfast_proto::backup::BackupReport;
 use holdfast_storage::{
     ObjectPath, StorageError,
     archive::{self, Archive},
     history::Entry,
 };
-use holdfast_types::{ChannelId, Code, Failure, Lsn, Timestamp, backup::BackupReport};
+use holdfast_types::{ChannelId, Code, Failure, Lsn, Timestamp};
 
 use super::{
     READS, lineage::Incarnation, moments::Past, records::gap_as_damage, states::concerns_one,

@@ -5,8 +5,9 @@ use std::{collections::BTreeSet, sync::Arc};
 use holdfast_backup::{ExportedCollection, LeftOut};
 use holdfast_meta::{CatalogSnapshot, CollectionMeta};
 use holdfast_node_api::coordinator::CollectionName;
+use holdfast_proto::backup::BackupScope;
 use holdfast_storage::{gc::Pin, history::Subject};
-use holdfast_types::{Code, DatabaseId, Failure, Timestamp, backup::BackupScope};
+use holdfast_types::{Code, DatabaseId, Failure, Timestamp};
 
 use super::{moments::Past, names::CatalogAt, replay::Target};
 use crate::{
@@ -110,7 +111,7 @@ impl RestoreService {
                 Err(_) if may_be_live => (&*moment.today, Vec::new()),
                 Err(outside) => return Err(outside.clone()),
             };
-            let scope = database.map(|name| BackupScope::Database(name.to_owned()));
+            let scope = database.map(BackupScope::of_database);
             let Selection {
                 databases,
                 mut collections,

@@ -1,7 +1,8 @@
 //! The backups that this server has made or tested. A location may be read-only or write-once, so the
 //! results of tests are kept here.
 
-use holdfast_types::{Failure, Timestamp, backup::BackupName};
+use holdfast_proto::backup::BackupName;
+use holdfast_types::{Failure, Timestamp};
 
 use super::{ATTEMPTS_MAX, Catalog, changed_too_often, put};
 use crate::{Txn, TxnOutcome, codec, keys};

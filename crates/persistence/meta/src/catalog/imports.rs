@@ -1,5 +1,6 @@
 //! Bulk imports: which files go into which collection, and how many of their rows are stored.
 
+pub use holdfast_proto::persisted::catalog::ImportFile;
 use holdfast_types::CollectionId;
 
 /// The work of a [job](super::jobs) that imports files.
@@ -34,22 +35,6 @@ pub struct Import {
 
 /// Number of rows that have consecutive generated keys.
 pub const KEY_BLOCK_ROWS: u64 = 1 << 24;
-
-/// A file of an import.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ImportFile {
-    /// The name that the client gave.
-    pub name: String,
-    /// A version tag that changes when the file does. Empty until the file was checked.
-    pub version: String,
-    /// The file's size.
-    pub bytes: u64,
-    /// The file's row count; 0 until it is checked. If each file holds one column of the same rows,
-    /// the first file has the count.
-    pub rows: u64,
-    /// Whether rows supply their own primary keys even though the server generates keys.
-    pub has_keys: bool,
-}
 
 impl Import {
     /// The rows of all files that were checked.

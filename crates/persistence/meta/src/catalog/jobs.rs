@@ -5,12 +5,11 @@
 //! backups have them.
 
 use futures::{StreamExt, stream::BoxStream};
-use holdfast_types::{
-    CollectionId, Failure,
-    backup::{
-        BackupJob, BackupName, BackupOutcome, BackupProgress, BackupScope, BackupTask, EarlierState,
-    },
+use holdfast_proto::backup::{
+    BackupJob, BackupName, BackupOutcome, BackupScope, BackupTask, EarlierState, Problem,
 };
+pub use holdfast_proto::persisted::catalog::Transition;
+use holdfast_types::{CollectionId, Failure, Timestamp, backup::BackupProgress};
 
 use super::{ATTEMPTS_MAX, Catalog, changed_too_often, imports::Import, put};
 use crate::{DatabaseMeta, Expect, Txn, TxnOutcome, codec, envelope, keys, store::MAX_VALUE_BYTES};
@@ -59,19 +58,6 @@ pub enum Work {
     Transition(Transition),
     /// Rewrites the files of this database that are unencrypted or use an old key.
     Encryption(String),
-}
-
-/// The work of a job that moves objects to a cheaper storage class.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Transition {
-    /// The location of the backups.
-    pub location: String,
-    /// The storage class.
-    pub class: String,
-    /// Backups from before this time are old, in Unix milliseconds.
-    pub before_ms: u64,
-    /// How many objects were moved. Set when the job completes.
-    pub moved: u64,
 }
 
 /// The work of a job that merges segments.
@@ -200,27 +186,23 @@ impl Work {
         let (scope, to) = match task {
             BackupTask::Restore(it) => (it.scope.as_ref(), &it.to_database),
             BackupTask::RestoreAt(it) => (it.scope.as_ref(), &it.to_database),
-            BackupTask::RestoreDropped {
-                scope, to_database, ..
-            } => (Some(scope), to_database),
-            BackupTask::Undo { database, .. } | BackupTask::History { database, .. } => {
-                return Some(database);
-            }
+            BackupTask::RestoreDropped(it) => (it.scope.as_ref(), &it.to_database),
+            BackupTask::Undo(it) => return Some(&it.database),
+            BackupTask::History(it) => return Some(&it.database),
             BackupTask::RestoreRows(it) => return Some(&it.database),
             BackupTask::RestoreNamespace(it) => return Some(&it.database),
             BackupTask::UndoDelete(it) => return Some(&it.database),
             BackupTask::Branch(it) => return Some(&it.to_database),
             BackupTask::RestoreSnapshot(it) => return Some(&it.to_database),
             BackupTask::Create(_)
-            | BackupTask::List { .. }
-            | BackupTask::ListDropped { .. }
+            | BackupTask::List(_)
+            | BackupTask::ListDropped(_)
             | BackupTask::Verify(_)
             | BackupTask::VerifyByRestore(_)
             | BackupTask::Delete(_)
             | BackupTask::CreateSnapshot(_) => return None,
         };
-        let (BackupScope::Database(database) | BackupScope::Collection { database, .. }) = scope?;
-        Some(to.as_ref().unwrap_or(database))
+        Some(to.as_ref().unwrap_or(&scope?.database))
     }
 
     /// Returns the kind of work, and the collection or backup that it is about.
@@ -230,13 +212,10 @@ impl Work {
             "" => name.clone(),
             location => format!("{}/{name}", location.trim_end_matches('/')),
         };
-        let scope = |scope: Option<&BackupScope>| match scope {
+        let scope = |scope: Option<&BackupScope>| match scope.map(BackupScope::names) {
             None => "*".to_owned(),
-            Some(BackupScope::Database(database)) => database.clone(),
-            Some(BackupScope::Collection {
-                database,
-                collection,
-            }) => format!("{database}.{collection}"),
+            Some((database, None)) => database.to_owned(),
+            Some((database, Some(collection))) => format!("{database}.{collection}"),
         };
         match self {
             Self::Import(it) => ("import", format!("{}.{}", it.database, it.collection_name)),
@@ -247,22 +226,19 @@ impl Work {
             Self::Encryption(database) => ("encryption", database.clone()),
             Self::Transition(it) => ("transition", it.location.clone()),
             Self::Backup(task, _) => match task {
-                BackupTask::Create(new) => ("backup", path(&new.backup)),
-                BackupTask::List { location, .. } => ("list", location.clone()),
+                BackupTask::Create(new) => ("backup", path(new.backup())),
+                BackupTask::List(it) => ("list", it.location.clone()),
                 BackupTask::Verify(backup) => ("verify", path(backup)),
                 BackupTask::VerifyByRestore(backup) => ("trial", path(backup)),
                 BackupTask::Delete(backup) => ("delete", path(backup)),
-                BackupTask::Restore(restore) => ("restore", path(&restore.backup)),
-                BackupTask::Undo {
-                    database,
-                    collection,
-                } => ("undo", format!("{database}.{collection}")),
+                BackupTask::Restore(restore) => ("restore", path(restore.backup())),
+                BackupTask::Undo(it) => ("undo", format!("{}.{}", it.database, it.collection)),
                 BackupTask::Branch(it) => {
                     ("branch", format!("{}.{}", it.to_database, it.to_collection))
                 }
                 BackupTask::RestoreAt(it) => (
                     "restore",
-                    format!("{}@{}", scope(it.scope.as_ref()), it.at.to_utc()),
+                    format!("{}@{}", scope(it.scope.as_ref()), Timestamp(it.at).to_utc()),
                 ),
                 BackupTask::RestoreRows(it) => (
                     "restore",
@@ -270,13 +246,14 @@ impl Work {
                         "rows of {}.{}@{}",
                         it.database,
                         it.collection,
-                        it.at.to_utc()
+                        Timestamp(it.at).to_utc()
                     ),
                 ),
                 BackupTask::RestoreNamespace(it) => {
                     let from = match &it.from {
-                        EarlierState::Moment(at) => format!("@{}", at.to_utc()),
-                        EarlierState::Backup(it) => format!(" from {}", path(it)),
+                        Some(EarlierState::At(at)) => format!("@{}", Timestamp(*at).to_utc()),
+                        Some(EarlierState::Backup(it)) => format!(" from {}", path(it)),
+                        None => String::new(),
                     };
                     (
                         "restore",
@@ -287,17 +264,13 @@ impl Work {
                     "restore",
                     format!("delete {} of {}.{}", it.id, it.database, it.collection),
                 ),
-                BackupTask::ListDropped { database } => {
-                    ("list", database.clone().unwrap_or_default())
-                }
+                BackupTask::ListDropped(it) => ("list", it.database.clone()),
                 BackupTask::CreateSnapshot(it) => ("snapshot", it.name.clone()),
                 BackupTask::RestoreSnapshot(it) => ("restore", format!("snapshot {}", it.name)),
-                BackupTask::RestoreDropped { scope: it, .. } => ("restore", scope(Some(it))),
-                BackupTask::History {
-                    database,
-                    collection,
-                    ..
-                } => ("history", format!("{database}.{collection}")),
+                BackupTask::RestoreDropped(it) => ("restore", scope(it.scope.as_ref())),
+                BackupTask::History(it) => {
+                    ("history", format!("{}.{}", it.database, it.collection))
+                }
             },
         }
     }
@@ -447,7 +420,7 @@ impl Catalog {
     /// # Errors
     /// Any error of the store.
     pub async fn save_report(&self, job: &Job, report: &BackupJob) -> Result<u32, Failure> {
-        let bytes = codec::report_to_bytes(report.clone());
+        let bytes = codec::report_to_bytes(report);
         let mut parts = 0;
         for part in bytes.chunks(MAX_VALUE_BYTES / 2) {
             let key = keys::job_report_part(job.id, job.attempt, parts);
@@ -468,17 +441,17 @@ impl Catalog {
         };
         let outcome = match job.state.clone() {
             JobState::Pending | JobState::Running => None,
-            JobState::Failed { code, reason } => Some(BackupOutcome::Failed {
+            JobState::Failed { code, reason } => Some(BackupOutcome::Failed(Problem {
                 code,
                 message: reason,
-            }),
+            })),
             JobState::Completed => return self.report(job).await.map(Some),
         };
-        Ok(Some(BackupJob {
-            id: job.id.unsigned_abs(),
-            progress: progress.clone(),
+        Ok(Some(BackupJob::new(
+            job.id.unsigned_abs(),
+            progress.clone(),
             outcome,
-        }))
+        )))
     }
 
     async fn report(&self, job: &Job) -> Result<BackupJob, Failure> {

@@ -29,7 +29,7 @@ impl Catalog {
     /// any error of the store.
     pub async fn add_schedule(&self, schedule: &Schedule) -> Result<(), Failure> {
         schedule.check()?;
-        self.check_may_write_to(&schedule.template.backup.location)
+        self.check_may_write_to(&schedule.template.backup().location)
             .await?;
         let name = schedule.name();
         let key = keys::schedule(schedule.name());

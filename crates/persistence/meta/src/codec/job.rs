@@ -1,13 +1,15 @@
 //! Jobs. One message has the fields of all kinds, so that an import is stored as format level 1 has it.
 
-use holdfast_proto::{admin, backup, persisted::catalog as pb};
-use holdfast_types::{CollectionId, backup::BackupJob};
+use holdfast_proto::{
+    admin,
+    backup::{self, BackupJob},
+    persisted::catalog as pb,
+};
+use holdfast_types::CollectionId;
 use prost::Message;
 
 use super::{InvalidField, Stored, positive};
-use crate::{
-    Compaction, Import, ImportFile, Job, JobState, MetaError, Transition, Work, envelope::Version,
-};
+use crate::{Compaction, Import, Job, JobState, MetaError, Work, envelope::Version};
 
 impl Stored for Job {
     type Wire = pb::Job;
@@ -96,15 +98,13 @@ impl Stored for Job {
 }
 
 /// Encodes the progress and the outcome of a task about backups.
-pub(crate) fn report_to_bytes(report: BackupJob) -> Vec<u8> {
-    backup::job_to_wire(report).encode_to_vec()
+pub(crate) fn report_to_bytes(report: &BackupJob) -> Vec<u8> {
+    report.encode_to_vec()
 }
 
 /// Decodes the result of [`report_to_bytes`], for the job at `key`.
 pub(crate) fn report_from_bytes(key: &str, bytes: &[u8]) -> Result<BackupJob, MetaError> {
-    let wire = admin::Job::decode(bytes);
-    let wire = wire.map_err(|e| MetaError::damaged(key, format!("its report: {e}")))?;
-    Ok(backup::job_from_wire(wire))
+    BackupJob::decode(bytes).map_err(|e| MetaError::damaged(key, format!("its report: {e}")))
 }
 
 fn work_to_wire(work: Work) -> pb::Job {
@@ -128,7 +128,7 @@ fn work_to_wire(work: Work) -> pb::Job {
             collection_name,
             partition,
             collection: collection.0,
-            files: files.iter().map(file_to_wire).collect(),
+            files,
             rows,
             keys,
             deadline_ms: deadline_ms.unwrap_or(0),
@@ -140,12 +140,7 @@ fn work_to_wire(work: Work) -> pb::Job {
         Work::Backup(task, progress) => pb::Job {
             kind: pb::JobKind::BackupTask.into(),
             task: backup::task_to_wire(task).encode_to_vec().into(),
-            progress: report_to_bytes(BackupJob {
-                id: 0,
-                progress,
-                outcome: None,
-            })
-            .into(),
+            progress: report_to_bytes(&BackupJob::new(0, progress, None)).into(),
             ..pb::Job::default()
         },
         Work::Compaction(Compaction {
@@ -169,19 +164,9 @@ fn work_to_wire(work: Work) -> pb::Job {
             database,
             ..pb::Job::default()
         },
-        Work::Transition(Transition {
-            location,
-            class,
-            before_ms,
-            moved,
-        }) => pb::Job {
+        Work::Transition(transition) => pb::Job {
             kind: pb::JobKind::Transition.into(),
-            transition: Some(pb::Transition {
-                location,
-                storage_class: class,
-                before_ms,
-                moved,
-            }),
+            transition: Some(transition),
             ..pb::Job::default()
         },
     }
@@ -198,7 +183,7 @@ fn work_from_wire(wire: pb::Job) -> Result<Work, InvalidField> {
             collection_name: wire.collection_name,
             partition: wire.partition,
             collection: collection?,
-            files: wire.files.into_iter().map(file_from_wire).collect(),
+            files: wire.files,
             rows: wire.rows,
             keys: wire.keys,
             deadline_ms: (wire.deadline_ms > 0).then_some(wire.deadline_ms),
@@ -209,8 +194,8 @@ fn work_from_wire(wire: pb::Job) -> Result<Work, InvalidField> {
         pb::JobKind::BackupTask => {
             let task = admin::Task::decode(wire.task).map_err(|e| invalid("task", &e))?;
             let task = backup::task_from_wire(task).map_err(|e| invalid("task", &e))?;
-            let job = admin::Job::decode(wire.progress).map_err(|e| invalid("progress", &e))?;
-            Work::Backup(task, backup::job_from_wire(job).progress)
+            let job = BackupJob::decode(wire.progress).map_err(|e| invalid("progress", &e))?;
+            Work::Backup(task, job.progress())
         }
         pb::JobKind::Compaction | pb::JobKind::ForcedCompaction => Work::Compaction(Compaction {
             database: wire.database,
@@ -221,47 +206,7 @@ fn work_from_wire(wire: pb::Job) -> Result<Work, InvalidField> {
         pb::JobKind::Encryption => Work::Encryption(wire.database),
         pb::JobKind::Transition => {
             let missing = || invalid("transition", &"it is missing");
-            let it = wire.transition.ok_or_else(missing)?;
-            Work::Transition(Transition {
-                location: it.location,
-                class: it.storage_class,
-                before_ms: it.before_ms,
-                moved: it.moved,
-            })
+            Work::Transition(wire.transition.ok_or_else(missing)?)
         }
     })
-}
-
-fn file_to_wire(file: &ImportFile) -> pb::ImportFile {
-    let ImportFile {
-        name,
-        version,
-        bytes,
-        rows,
-        has_keys,
-    } = file;
-    pb::ImportFile {
-        name: name.clone(),
-        version: version.clone(),
-        bytes: *bytes,
-        rows: *rows,
-        has_keys: *has_keys,
-    }
-}
-
-fn file_from_wire(file: pb::ImportFile) -> ImportFile {
-    let pb::ImportFile {
-        name,
-        version,
-        bytes,
-        rows,
-        has_keys,
-    } = file;
-    ImportFile {
-        name,
-        version,
-        bytes,
-        rows,
-        has_keys,
-    }
 }

@@ -1,8 +1,11 @@
 //! Schedules of backups, their status, and the records of backups.
 
-use holdfast_proto::{admin, backup, persisted::catalog as pb};
-use holdfast_types::backup::BackupTask;
-use holdfast_types::{Timestamp, backup::BackupName};
+use holdfast_proto::{
+    admin,
+    backup::{self, BackupName, BackupTask},
+    persisted::catalog as pb,
+};
+use holdfast_types::Timestamp;
 use prost::Message;
 
 use super::{InvalidField, Stored};

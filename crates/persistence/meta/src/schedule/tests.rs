@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use holdfast_types::backup::BackupTask;
+use holdfast_proto::backup::BackupTask;
 use proptest::{
     prelude::*,
     test_runner::{Config, RngSeed},
@@ -22,10 +22,10 @@ fn ms(time: &str) -> u64 {
 fn hourly() -> Schedule {
     Schedule {
         template: NewBackup {
-            backup: BackupName {
+            backup: Some(BackupName {
                 location: "/b".to_owned(),
                 name: "h".to_owned(),
-            },
+            }),
             scopes: Vec::new(),
             with_users: true,
             is_full: false,

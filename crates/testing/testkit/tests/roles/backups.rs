@@ -9,15 +9,13 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use holdfast_coordinator::CoordinatorService;
 use holdfast_meta::{DEFAULT_DATABASE, JobState, NewCollection, Work};
 use holdfast_node_api::{Coordinator, StreamNode};
+use holdfast_proto::backup::{
+    BackupName, BackupOutcome, BackupReport, BackupScope, BackupTask, NewBackup, Problem, Restore,
+    UndoRestore,
+};
 use holdfast_runtime::SystemClock;
 use holdfast_testkit::{Change, Model, Rig, Settings, until};
-use holdfast_types::{
-    CollectionId, Timestamp,
-    backup::{
-        BackupJobRequest, BackupName, BackupOutcome, BackupReport, BackupScope, BackupTask,
-        NewBackup, Restore,
-    },
-};
+use holdfast_types::{CollectionId, Timestamp};
 
 use crate::coordinator::{Running, components};
 
@@ -67,14 +65,17 @@ impl World {
         let id = coordinator.start_backup_task(task).await.unwrap().id;
         let mut outcome = None;
         until("the task ends", async || {
-            let request = BackupJobRequest { id, cancel: false };
-            outcome = coordinator.backup_job_state(request).await.unwrap().outcome;
+            outcome = coordinator
+                .backup_job_state(id, false)
+                .await
+                .unwrap()
+                .outcome;
             outcome.is_some()
         })
         .await;
         match outcome.unwrap() {
             BackupOutcome::Done(report) => report,
-            BackupOutcome::Failed { code, message } => panic!("{code}: {message}"),
+            BackupOutcome::Failed(Problem { code, message }) => panic!("{code}: {message}"),
         }
     }
 
@@ -102,7 +103,7 @@ impl World {
         .await;
         [first.outcome, second].map(|outcome| match outcome.unwrap() {
             BackupOutcome::Done(report) => report,
-            BackupOutcome::Failed { message, .. } => panic!("{message}"),
+            BackupOutcome::Failed(Problem { message, .. }) => panic!("{message}"),
         })
     }
 
@@ -134,7 +135,7 @@ impl World {
         self.number += 1;
         let name = self.named(format!("b{}", self.number), own);
         let task = BackupTask::Create(NewBackup {
-            backup: name.clone(),
+            backup: Some(name.clone()),
             scopes: Vec::new(),
             with_users: true,
             is_full: false,
@@ -148,10 +149,16 @@ impl World {
         }
         let mut ts = None;
         until("the backup is made", async || {
-            let request = BackupJobRequest { id, cancel: false };
-            match coordinator.backup_job_state(request).await.unwrap().outcome {
-                Some(BackupOutcome::Done(report)) => ts = Some(report.backups[0].ts),
-                Some(BackupOutcome::Failed { message, .. }) => panic!("{message}"),
+            match coordinator
+                .backup_job_state(id, false)
+                .await
+                .unwrap()
+                .outcome
+            {
+                Some(BackupOutcome::Done(report)) => {
+                    ts = Some(Timestamp(report.backups[0].timestamp));
+                }
+                Some(BackupOutcome::Failed(Problem { message, .. })) => panic!("{message}"),
                 None => {}
             }
             ts.is_some()
@@ -166,11 +173,8 @@ impl World {
         let report = self
             .run(BackupTask::Restore(Restore {
                 drops_ttl: false,
-                backup: backup.clone(),
-                scope: Some(BackupScope::Collection {
-                    database: DEFAULT_DATABASE.to_owned(),
-                    collection: "things".to_owned(),
-                }),
+                backup: Some(backup.clone()),
+                scope: Some(BackupScope::of_collection(DEFAULT_DATABASE, "things")),
                 to_database: None,
                 to_collection: Some(name.to_owned()),
                 with_users: false,
@@ -242,10 +246,10 @@ async fn a_task_whose_outcome_was_not_saved_takes_effect_once() {
         );
         restored.push(id);
     }
-    let undo = BackupTask::Undo {
+    let undo = BackupTask::Undo(UndoRestore {
         database: DEFAULT_DATABASE.to_owned(),
         collection: "things".to_owned(),
-    };
+    });
     world.run(undo).await;
     let [first, second] = world.repeat_last_task().await;
     assert_eq!(first.restored, second.restored);

@@ -20,15 +20,14 @@ use std::{
 use holdfast_coordinator::CoordinatorService;
 use holdfast_meta::{CollectionMeta, DEFAULT_DATABASE};
 use holdfast_node_api::{Coordinator, StreamNode, coordinator::CollectionName};
+use holdfast_proto::backup::{
+    BackupOutcome, BackupReport, BackupScope, BackupTask, Branch, Problem, RestoreAt,
+    RestoreDropped,
+};
 use holdfast_runtime::{Clock, MemoryBudget};
 use holdfast_storage::{archive::Archive, timeline::Timeline};
 use holdfast_testkit::{Change, Model, Rig, Settings, rows, until};
-use holdfast_types::{
-    ChannelId, Code, CollectionId, Failure, Timestamp,
-    backup::{
-        BackupJobRequest, BackupOutcome, BackupReport, BackupScope, BackupTask, Branch, RestoreAt,
-    },
-};
+use holdfast_types::{ChannelId, Code, CollectionId, Failure, Timestamp};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 use self::clocks::{NodeClock, OffsetClock};
@@ -77,10 +76,7 @@ struct World {
 }
 
 fn scope() -> BackupScope {
-    BackupScope::Collection {
-        database: DEFAULT_DATABASE.to_owned(),
-        collection: THINGS.to_owned(),
-    }
+    BackupScope::of_collection(DEFAULT_DATABASE, THINGS)
 }
 
 fn rows_at<'c>(changes: impl Iterator<Item = &'c (Timestamp, Change)>, at: Timestamp) -> Rows {
@@ -206,15 +202,18 @@ impl World {
         let id = coordinator.start_backup_task(task).await.unwrap().id;
         let mut outcome = None;
         until("the task ends", async || {
-            let request = BackupJobRequest { id, cancel: false };
-            outcome = coordinator.backup_job_state(request).await.unwrap().outcome;
+            outcome = coordinator
+                .backup_job_state(id, false)
+                .await
+                .unwrap()
+                .outcome;
             outcome.is_some()
         })
         .await;
         self.wait_for_standbys().await;
         match outcome.unwrap() {
             BackupOutcome::Done(report) => Ok(report),
-            BackupOutcome::Failed { code, message } => Err((code, message)),
+            BackupOutcome::Failed(Problem { code, message }) => Err((code, message)),
         }
     }
 
@@ -294,7 +293,7 @@ impl World {
     async fn restore(&mut self, name: &str) -> Option<(Named, Life)> {
         let at = *self.moments.choose(&mut self.rng)?;
         let task = BackupTask::RestoreAt(RestoreAt {
-            at,
+            at: at.0,
             scope: Some(scope()),
             to_database: None,
             to_collection: Some(name.to_owned()),
@@ -373,13 +372,13 @@ impl World {
     }
 
     async fn restore_dropped(&self, partition: Option<&str>) -> Result<(), (String, String)> {
-        let task = BackupTask::RestoreDropped {
-            scope: scope(),
+        let task = BackupTask::RestoreDropped(RestoreDropped {
+            scope: Some(scope()),
             partition: partition.map(str::to_owned),
             to_database: None,
             to_collection: None,
             drops_ttl: false,
-        };
+        });
         self.run(task).await.map(drop)
     }
 

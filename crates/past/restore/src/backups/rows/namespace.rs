@@ -10,12 +10,10 @@ use holdfast_backup::{BackedUpCollection, Backup, ExportedCollection, Location, 
 use holdfast_jobs::Claim;
 use holdfast_meta::CollectionMeta;
 use holdfast_node_api::{coordinator::CollectionName, write::WritePart};
+use holdfast_proto::backup::{BackupReport, BackupTask, EarlierState, RestoreNamespace};
 use holdfast_segment::QuerySpec;
 use holdfast_storage::Manifest;
-use holdfast_types::{
-    Failure, Namespace, Pk, PkList, Timestamp,
-    backup::{BackupReport, BackupTask, EarlierState, RestoreNamespace},
-};
+use holdfast_types::{Failure, Namespace, Pk, PkList, Timestamp};
 
 use super::{Request, RowRestore, Throttle, keys_of};
 use crate::{RestoreService, window::are_related};
@@ -74,11 +72,11 @@ impl RestoreService {
             },
         };
         progress.enter("reading the state");
-        match &task.from {
-            EarlierState::Moment(at) => {
-                let (past, _) = self.collection_at(&name, *at).await?;
-                self.replace_rows(past.only()?, request(*at), progress)
-                    .await
+        match task.earlier_state()? {
+            EarlierState::At(at) => {
+                let at = Timestamp(*at);
+                let (past, _) = self.collection_at(&name, at).await?;
+                self.replace_rows(past.only()?, request(at), progress).await
             }
             EarlierState::Backup(from) => {
                 let location = self.open_location(&from.location).await?;
@@ -160,7 +158,7 @@ impl RestoreService {
         };
         let mut report = Box::pin(self.restore_rows_of(then, request, progress)).await?;
         let rows = report.rows.get_or_insert_default();
-        rows.undo_at = undo_at;
+        rows.undo_at = undo_at.map(|at| at.0);
         if rows.deleted + rows.changed + rows.unchanged == 0 {
             let note = "the namespace had no rows then, or all of them have expired";
             report.notes.push(note.to_owned());

@@ -14,13 +14,10 @@ use holdfast_backup::{ExportedCollection, Progress};
 use holdfast_jobs::Claim;
 use holdfast_meta::CollectionMeta;
 use holdfast_node_api::coordinator::CollectionName;
+use holdfast_proto::backup::{BackupReport, RestoredRows, UndoDelete};
 use holdfast_runtime::CpuPool;
 use holdfast_segment::{QuerySpec, Rows};
-use holdfast_types::{
-    ChannelId, Code, Failure, Namespace, PartitionId, Pk, Timestamp,
-    backup::{BackupReport, RestoredRows, UndoDelete},
-    columns,
-};
+use holdfast_types::{ChannelId, Code, Failure, Namespace, PartitionId, Pk, Timestamp, columns};
 
 use super::{FieldMap, PAGE_ROWS, Throttle, encode, keys_of, partition_left_out};
 use crate::{RestoreService, window::DeletedKeys};
@@ -59,7 +56,7 @@ impl RestoreService {
         };
         let today = self.resolve(&name)?;
         let namespace = self.namespace_in(&today, task.namespace.as_deref()).await?;
-        let id = task.id;
+        let id = task.delete_id()?;
         if today.created > id.first {
             return Err(Failure::invalid(format!(
                 "collection {} was created or restored after this delete: restore the rows with --filter and --at",

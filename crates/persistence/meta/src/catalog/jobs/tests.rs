@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_types::{Timestamp, backup::BackupReport};
+use holdfast_proto::backup::{BackupReport, UndoRestore};
 
 use super::*;
 use crate::{ImportFile, MemoryStore, MetaStore};
@@ -46,10 +46,10 @@ fn import(null_key: &str) -> Job {
 }
 
 fn undo() -> Job {
-    let task = BackupTask::Undo {
+    let task = BackupTask::Undo(UndoRestore {
         database: "d".to_owned(),
         collection: "c".to_owned(),
-    };
+    });
     Job {
         state: JobState::Running,
         attempt: 2,
@@ -111,11 +111,11 @@ async fn a_report_may_be_larger_than_a_value_and_is_forgotten_with_its_job() {
     let (store, catalog) = open().await;
     let report = BackupJob {
         id: 10,
-        progress: BackupProgress::default(),
         outcome: Some(BackupOutcome::Done(BackupReport {
             notes: vec!["n".repeat(MAX_VALUE_BYTES), "the last".to_owned()],
             ..BackupReport::default()
         })),
+        ..BackupJob::default()
     };
     let job = Job {
         state: JobState::Completed,

@@ -16,7 +16,7 @@ impl Recovered {
         let (all, _) = self.catalog.schedules().await?;
         let all = all.into_iter().map(|stored| stored.schedule);
         Ok(all
-            .filter(|it| !it.template.backup.location.is_empty())
+            .filter(|it| !it.template.backup().location.is_empty())
             .collect())
     }
 
@@ -30,7 +30,7 @@ impl Recovered {
         for schedule in self.outside_schedules().await? {
             let removed = keys::schedule(schedule.name());
             self.keys.retain(|(key, _)| *key != removed);
-            locations.push(schedule.template.backup.location);
+            locations.push(schedule.template.backup().location.clone());
         }
         self.origin.isolate(locations);
         self.keys.retain(|(key, _)| key != keys::ORIGIN);

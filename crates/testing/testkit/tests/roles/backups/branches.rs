@@ -9,14 +9,14 @@ use std::{
 use holdfast_backup::OwnBackups;
 use holdfast_meta::{FormatLevel, MetaStore, Txn, keys};
 use holdfast_node_api::{QueryNode, coordinator::CollectionName};
+use holdfast_proto::backup::{
+    Branch, NewSnapshot, RestoreAt, RestoreRows, RestoreSnapshot, RestoredRows,
+};
 use holdfast_runtime::Clock;
 use holdfast_storage::{
     Manifests, Store,
     gc::{Collector, Now, Pins, Policy},
     paths::FOLDERS,
-};
-use holdfast_types::backup::{
-    Branch, NewSnapshot, RestoreAt, RestoreRows, RestoreSnapshot, RestoredRows,
 };
 use proptest::{
     collection::vec,
@@ -88,10 +88,7 @@ struct Family {
 }
 
 fn scope_of(collection: &str) -> BackupScope {
-    BackupScope::Collection {
-        database: DEFAULT_DATABASE.to_owned(),
-        collection: collection.to_owned(),
-    }
+    BackupScope::of_collection(DEFAULT_DATABASE, collection)
 }
 
 fn files_in(folder: &Path) -> Vec<PathBuf> {
@@ -206,7 +203,7 @@ impl Family {
                 collection: self.world.rig.meta().name.clone(),
                 namespace: None,
                 filter: format!("id >= {from}"),
-                at,
+                at: at.0,
                 is_dry_run,
                 bytes_per_second: None,
             });
@@ -278,7 +275,7 @@ impl Family {
                     collection: name,
                     to_database: DEFAULT_DATABASE.to_owned(),
                     to_collection: self.new_name(),
-                    at,
+                    at: at.map(|at| at.0),
                     drops_ttl: false,
                 });
                 let rows = self.world.model.at(at.unwrap_or(Timestamp::MAX));
@@ -287,7 +284,7 @@ impl Family {
             Step::RestoreInPlace(at) => {
                 let Some(at) = self.moment(at) else { return };
                 let task = BackupTask::RestoreAt(RestoreAt {
-                    at,
+                    at: at.0,
                     scope: Some(scope_of(&name)),
                     to_database: None,
                     to_collection: None,
@@ -312,7 +309,7 @@ impl Family {
                 let backup = self.new_name();
                 let backup = self.world.named(backup, *own);
                 let task = BackupTask::Create(NewBackup {
-                    backup: backup.clone(),
+                    backup: Some(backup.clone()),
                     scopes: vec![scope_of(&name)],
                     with_users: false,
                     is_full: false,
@@ -329,7 +326,7 @@ impl Family {
                 };
                 let task = BackupTask::Restore(Restore {
                     scope: Some(scope_of(&self.backed_up[&backup.name])),
-                    backup,
+                    backup: Some(backup),
                     to_database: None,
                     to_collection: Some(self.new_name()),
                     with_users: false,
@@ -432,18 +429,18 @@ async fn a_branch_whose_outcome_was_not_saved_is_made_once() {
         branch_of_things("branch"),
         BackupTask::CreateSnapshot(NewSnapshot {
             id: 7,
-            collection,
+            collection: collection.0,
             name: "s".to_owned(),
             description: String::new(),
         }),
         BackupTask::RestoreSnapshot(RestoreSnapshot {
-            collection,
+            collection: collection.0,
             name: "s".to_owned(),
             to_database: DEFAULT_DATABASE.to_owned(),
             to_collection: "again".to_owned(),
         }),
         BackupTask::RestoreAt(RestoreAt {
-            at: world.rig.strong().await.0,
+            at: world.rig.strong().await.0.0,
             scope: Some(scope_of("things")),
             to_database: None,
             to_collection: None,
