@@ -6,6 +6,7 @@ use anyhow::{anyhow, bail};
 use holdfast_recovery::bootstrap::{self, FromBackup, InEtcd, Intent, Summary, Ties};
 use holdfast_settings::{Config, Kind, Sources};
 use holdfast_storage::mirror::bootstrap::Completeness;
+use holdfast_types::counted;
 
 use crate::cli::{BootstrapFlags, parse_backup};
 
@@ -62,7 +63,8 @@ pub(crate) async fn run(flags: &BootstrapFlags) -> anyhow::Result<(String, anyho
             let verdict = match done.backup.left_out.len() {
                 0 => Ok(()),
                 count => Err(anyhow!(
-                    "{count} collections are missing, all others are served: restore them from another backup"
+                    "the server lacks {}, and serves all others: restore what is missing from another backup",
+                    counted(count, "collection")
                 )),
             };
             Ok((from_backup(&done, &config, flags, &reach), verdict))
@@ -116,9 +118,9 @@ fn in_etcd(done: &InEtcd, reach: &str) -> String {
         ..
     } = &done.summary;
     let mut text = format!(
-        "bootstrapped the metadata of {} collections, with the logs on {} log-nodes\n",
-        collections.len(),
-        done.log_nodes
+        "bootstrapped the metadata of {}, with the logs on {}\n",
+        counted(collections.len(), "collection"),
+        counted(done.log_nodes, "log-node")
     );
     if let Some(count) = done.given_up {
         text += &match count {
@@ -142,8 +144,8 @@ fn in_etcd(done: &InEtcd, reach: &str) -> String {
 fn from_store(summary: &Summary, config: &Config, flags: &BootstrapFlags, reach: &str) -> String {
     let shown = config.data_dir.display();
     let mut text = format!(
-        "{shown} has {} collections; what was only in the log of the old server is missing\n",
-        summary.collections.len()
+        "{shown} has {}; what was only in the log of the old server is missing\n",
+        counted(summary.collections.len(), "collection")
     );
     text.extend(summary.losses.iter().map(|line| format!("{line}\n")));
     format!(
@@ -156,10 +158,10 @@ fn from_backup(done: &FromBackup, config: &Config, flags: &BootstrapFlags, reach
     let backup = &done.backup;
     let shown = config.data_dir.display();
     let mut text = format!(
-        "{shown} has {} collections with {} rows, as they were at {}\n",
-        backup.collections.len(),
-        done.rows,
-        backup.ts.to_utc(),
+        "{shown} has {} with {}, as they were at {}\n",
+        counted(backup.collections.len(), "collection"),
+        counted(done.rows, "row"),
+        backup.ts.to_utc()
     );
     text.extend(backup.left_out.iter().map(|it| format!("{it}\n")));
     text.extend(done.notes.iter().map(|note| format!("note: {note}\n")));

@@ -173,7 +173,7 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: Option<crate::jobs::JobsCommand>,
     },
-    /// Show a primary and its standbys in other regions, or change their roles.
+    /// Show a primary and its standby sites in other regions, or change their roles.
     Region {
         #[command(flatten)]
         server: RemoteFlags,
@@ -291,7 +291,7 @@ pub(crate) struct DevCertsFlags {
     #[arg(long, value_name = "DIR", default_value = "certs")]
     pub(crate) dir: PathBuf,
     /// Additional hosts, as names or IP addresses, at which servers are reached, separated by
-    /// commas. Those of this machine are always included.
+    /// commas. Those of this machine and of the folder's earlier certificates are always included.
     #[arg(long, value_name = "HOST", value_delimiter = ',')]
     pub(crate) host: Vec<String>,
 }
@@ -344,7 +344,7 @@ struct ProcessFlags {
     /// Address for health, readiness, metrics, status and version.
     #[arg(long, value_name = "IP:PORT", value_parser = parse_address)]
     http_address: Option<SocketAddr>,
-    /// Make an empty server a standby of the one at this URL, such as `http://primary:19530`.
+    /// Make an empty server a standby site of the one at this URL, such as `http://primary:19530`.
     #[arg(long, value_name = "URL")]
     standby_of: Option<String>,
     /// A common first guess. It does not say which port is meant, nor on which address, so it is

@@ -11,6 +11,7 @@ use holdfast_admin::{ClusterClient, status::Status};
 use holdfast_admin::{bundle::Bundle, text::status};
 use holdfast_client::Client;
 use holdfast_proto::admin::{self as pb, method, method::Method};
+use holdfast_types::counted;
 use prost::Message;
 use serde_json::{Value, json};
 
@@ -91,8 +92,8 @@ pub(crate) async fn run(
             }
             Answer {
                 text: format!(
-                    "wrote {} files into {}\n",
-                    bundle.files.len(),
+                    "wrote {} into {}\n",
+                    counted(bundle.files.len(), "file"),
                     file.display()
                 ),
                 json: json!({ "files": Vec::from_iter(bundle.files.keys()), "missing": bundle.missing }),
@@ -110,7 +111,9 @@ pub(crate) async fn run(
                 _ if cancel => format!("{node} gets new work again\n"),
                 (0, left) if left == 0 => format!("{node} has no work left: it can be stopped\n"),
                 (channels, segments) => format!(
-                    "{node} gets no new work; other nodes are taking over {channels} channels and {segments} segments\n"
+                    "{node} gets no new work; other nodes are taking over {} and {}\n",
+                    counted(channels, "channel"),
+                    counted(segments, "segment")
                 ),
             };
             Answer { json, text }
@@ -140,7 +143,7 @@ pub(crate) async fn run(
             }
             Answer {
                 json: json!({ "channels": count }),
-                text: format!("there are {count} channels\n"),
+                text: format!("the cluster has {}\n", counted(count, "channel")),
             }
         }
         CtlCommand::Wal { command } => {

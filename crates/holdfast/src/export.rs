@@ -9,7 +9,7 @@ use holdfast_admin::{
     text::backups::rows_progress,
 };
 use holdfast_meta::DEFAULT_DATABASE;
-use holdfast_types::Timestamp;
+use holdfast_types::{Timestamp, counted};
 use tonic::Status;
 
 use crate::{
@@ -85,8 +85,8 @@ pub(crate) async fn run(
 fn check_complete(done: &Exported) -> anyhow::Result<()> {
     ensure!(
         done.expired == 0,
-        "the file lacks {} rows that expired meanwhile: with --at {} it gets them too",
-        done.expired,
+        "the file lacks {} that expired meanwhile: with --at {} it gets them too",
+        counted(done.expired, "row"),
         done.at.to_utc()
     );
     Ok(())
@@ -104,7 +104,10 @@ fn report(done: &Exported, as_json: bool) -> String {
         return format!("{report:#}\n");
     }
     let size = bytesize::ByteSize(done.bytes);
-    let mut text = format!("{file} has {rows} rows as of {at}, in {size}\n");
+    let mut text = format!(
+        "{file} has {} as of {at}, in {size}\n",
+        counted(rows, "row")
+    );
     if done.expired > 0 {
         text += &format!("{} more expired before they were read\n", done.expired);
     }

@@ -243,7 +243,7 @@ fn outcome(report: &Report) -> String {
         DEFAULT_DATABASE => format!("the {state} collection {}", plan.collection),
         database => format!("the {state} collection {database}.{}", plan.collection),
     };
-    let rows = |count: u64| format!("{count} row{}", if count == 1 { "" } else { "s" });
+    let rows = |count: u64| holdfast_types::counted(count, "row");
     match skipped {
         _ if report.dry_run => format!(
             "Would import {} into {target}. Nothing was changed.\n",

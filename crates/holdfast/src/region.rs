@@ -14,13 +14,13 @@ use crate::cli::RemoteFlags;
 pub(crate) enum RegionCommand {
     /// Show the role, term and lag of every site.
     Status,
-    /// Make the standby at --server the primary. Nothing is lost, and calls wait meanwhile.
+    /// Make the standby site at --server the primary. Nothing is lost, and calls wait meanwhile.
     Switchover {
         /// The replication group, if there are several primaries.
         #[arg(long, value_name = "NAME")]
         group: Option<String>,
     },
-    /// Make the standby at --server the primary without the old one. Writes that have not arrived
+    /// Make the standby site at --server the primary without the old one. Writes that have not arrived
     /// are salvaged when that comes back.
     Failover {
         /// The replication group, if there are several primaries.
@@ -220,7 +220,7 @@ fn status(status: &SiteStatus) -> String {
     if status.groups.is_empty() {
         let address = &status.address;
         return format!(
-            "this server is a primary without a standby: start one with --standby-of {address}\n"
+            "this server is a primary without a standby site: start one with --standby-of {address}\n"
         );
     }
     let mut table = Table::new(&[

@@ -6,6 +6,7 @@ use clap::Args;
 use holdfast_admin::scrub::Scrubbed;
 use holdfast_proto::admin::{ScrubStoreRequest, method::CLUSTER_SCRUB_STORE};
 use holdfast_runtime::escape::one_line;
+use holdfast_types::counted;
 
 use crate::cli::{RemoteFlags, parse_size};
 
@@ -76,8 +77,8 @@ pub(crate) async fn run(flags: &ScrubFlags) -> anyhow::Result<(String, anyhow::R
             .map(|it| format!("not checked: {}\n", one_line(it))),
     );
     text += &format!(
-        "{} objects checked, {} read: {} repaired, {left} damaged\n",
-        done.objects,
+        "{} checked, {} read: {} repaired, {left} damaged\n",
+        counted(done.objects, "object"),
         ByteSize(done.bytes),
         done.findings.len() - left
     );

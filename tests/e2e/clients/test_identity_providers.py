@@ -170,3 +170,12 @@ def test_variables_can_set_the_lists_of_a_further_issuer():
     assert done.returncode == 0, done.stderr
     shown = tomllib.loads(done.stdout)["auth"]["issuers"]["b"]
     assert (shown["audiences"], shown["group_roles"]) == (["one", "two"], ["dba=admin"])
+
+
+def test_a_role_that_does_not_exist_is_logged_once(provider, start_server):
+    server = start_server(env=settings(provider.issuer, group_roles="dba=admin,dba=raeder"))
+    for user in ("ada", "bob"):
+        assert outcome(server, provider.token(sub=user)) == f"admin {user}"
+    server.stop()
+    [warning] = [line for line in server.tail(500).splitlines() if "role that does not exist" in line]
+    assert "raeder" in warning

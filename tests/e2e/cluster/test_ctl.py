@@ -181,7 +181,7 @@ def test_a_drained_node_owns_nothing_until_that_is_cancelled(cluster, client):
 
 def test_channels_are_added_and_a_node_with_the_lower_setting_still_starts(cluster, client):
     # It comes last, because channels can't be removed.
-    assert run(cluster, "channels", "4") == "there are 4 channels\n"
+    assert run(cluster, "channels", "4") == "the cluster has 4 channels\n"
     with pytest.raises(RuntimeError, match="none can be removed"):
         run(cluster, "channels", "3")
     cluster["server-2"].kill9()

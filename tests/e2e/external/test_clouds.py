@@ -197,7 +197,7 @@ def test_what_only_old_backups_need_goes_to_the_cheaper_class(clouds, amazon, en
             jobs = json.loads(operator.run("jobs", "--json"))["jobs"]
             jobs = sorted((job for job in jobs if job["state"] == "completed"), key=lambda job: job["id"])
             details = ("".join(job["detail"] for job in jobs if job["about"] == place) for place in places.values())
-            return all(re.search("1 objects were moved.*0 objects were moved", text) for text in details)
+            return all(re.search("moved 1 object .*moved 0 objects", text) for text in details)
 
         wait_until("the transitions are done", transitions_are_done, 120, 0.5)
         for scheme, place in places.items():

@@ -195,3 +195,16 @@ def test_a_small_memory_budget_holds_and_searches_go_on(start_server):
     except MilvusException as refusal:
         assert re.search(r"(?i)memory|budget|quota|large|limit", refusal.message), refusal
     assert server.running()
+
+
+def test_a_misspelled_limit_is_accepted_with_a_warning(start_server):
+    server = start_server()
+    client = MilvusClient(server.uri)
+    client.create_collection("c", dimension=2)
+    misspelled = ["collection.insertRate.max", "colection.queryRate.max.qps"]
+    client.alter_collection_properties("c", dict.fromkeys([*misspelled, "collection.queryRate.max.qps", "my.own"], 9))
+    client.alter_database_properties("default", {"database.diskQouta.mb": 9})
+    client.close()
+    server.stop()
+    warned = {line.split('"')[-2] for line in server.tail(500).splitlines() if "an unknown property" in line}
+    assert warned == {*misspelled, "database.diskQouta.mb"}

@@ -214,7 +214,7 @@ def test_rows_and_deletes_come_back_although_no_site_has_the_records_any_more(st
         east.start(TIMEOUT).wait_for("standby")
         code, applied = apply(west)
         assert (code, applied["books"]["rows"], applied["books"]["deletes"]) == (1, 1, 1), applied
-        assert "1 rows are left out that may have been deleted" in applied["books"]["problem"]
+        assert "leaves out 1 row that may have been deleted" in applied["books"]["problem"]
         assert 10 not in rows(west)
         code, applied = apply(west, "--allow-deleted")
         assert (code, applied["books"]["rows"]) == (0, 1), applied

@@ -77,7 +77,7 @@ def test_a_backup_in_the_own_store_keeps_what_it_names(start_server):
     with closing(MilvusClient(server.uri)) as client:
         assert "nightly" in operator.run("backup", "list")
         proven = operator.run("backup", "verify", "nightly", "--restore")
-        assert f"all of their {len(ALIVE) + 51} rows" in proven
+        assert f"return the {len(ALIVE) + 51} rows" in proven
         assert sorted(client.list_databases()) == ["default", "other"]
         operator.run("restore", "collection", "stored", "--from", "nightly")
         assert fingerprint(client, "stored") == before

@@ -253,7 +253,7 @@ def test_embeddings_are_copied_without_calling_the_model(start_server, models):
 
         done = run_holdfast("copy", "--from", source.uri, "--server", copy.uri, timeout=200)
 
-        assert "default.texts: 1 rows verified" in done.stdout, done.stdout + done.stderr
+        assert "default.texts: 1 row verified" in done.stdout, done.stdout + done.stderr
         assert "banana" not in repr(models.seen)
         new.insert("texts", [{"id": 2, "text": "io"}])
         assert [row["vector"] for row in rows(new, "texts")] == [[3, 0, 0, 0, 0], [0, 0, 1, 1, 0]]

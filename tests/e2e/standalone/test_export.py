@@ -192,3 +192,17 @@ def test_a_failed_export_leaves_the_folder_as_it_was(exports, tmp_path):
         assert "make room" in done.stderr
     assert list(tmp_path.iterdir()) == [old]
     assert old.read_text() == "old"
+
+
+def test_an_export_of_the_past_has_the_indexes_of_that_moment(exports):
+    client = exports.client
+    create_small(client, "indexed")
+    client.insert("indexed", [{"id": 1, "v": [1, 2]}])
+    then = moment()
+    client.release_collection("indexed")
+    client.drop_index("indexed", "v")
+    file = exports.run("indexed", exports.folder, "--at", then)["file"]
+    (token := exports.folder / "root-token").write_text(f"root:{PASSWORD}")
+    Operator(exports.server, None).run("import", file, "--collection", "reindexed", "--token-file", str(token))
+    index = client.describe_index("reindexed", "v")
+    assert (index["index_type"], index["metric_type"]) == ("FLAT", "L2")

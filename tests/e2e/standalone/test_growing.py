@@ -55,7 +55,7 @@ def test_an_import_on_added_channels_bypasses_the_log_and_is_in_the_history(star
     wait_until("it has a base", lambda: list(second.glob("history/*/*[0-9].base")), timeout=120)
     with closing(importer.client) as client:
         client.create_collection("older", dimension=2)
-        assert operator.run("ctl", "channels", "2") == "there are 2 channels\n"
+        assert operator.run("ctl", "channels", "2") == "the cluster has 2 channels\n"
         assert post_channels(server, 3) == (200, '{"channels":3}')
         status, why = post_channels(server, 2)
         assert status == 400 and "there are 3 channels" in why

@@ -74,7 +74,7 @@ def test_administrators_list_show_and_cancel_jobs(start_server, tmp_path):
         imported: ("import", "default.books", "completed"),
         backup: ("backup", str(operator.folder / "slow"), "cancelled"),
     }
-    assert "1 of 1 rows are stored" in operator.run("jobs", "show", str(imported), *root)
+    assert "stored 1 of 1 row" in operator.run("jobs", "show", str(imported), *root)
     for words, why in [(("cancel", str(imported)), "has completed already"), (("show", "7"), "there is no job 7")]:
         with pytest.raises(RuntimeError, match=why):
             operator.run("jobs", *words, *root)

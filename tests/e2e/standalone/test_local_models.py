@@ -9,7 +9,7 @@ from embedding_server import create, embedding
 from model_hub import MODEL, WORDS, write_model
 from model_hub import hub as hub
 from pymilvus import MilvusClient, MilvusException
-from server import run_holdfast
+from server import run_holdfast, wait_until
 from shell import Shell
 from shell import write as write
 
@@ -91,3 +91,21 @@ def test_a_model_in_a_folder_follows_its_configuration(start_server, hub, tmp_pa
 def test_the_name_of_a_model_is_no_path():
     done = run_holdfast("config", "check", env={"HOLDFAST_MODELS__LOCAL": '["../model"]'})
     assert "owner/model" in done.stderr
+
+
+def test_a_download_removes_the_folder_of_a_killed_one_but_not_of_a_running_one(start_server, hub, tmp_path):
+    models = tmp_path / "models"
+    env = hub.env | {"HOLDFAST_MODELS__DIR": str(models)}
+    servers = [start_server(env=env, data_dir=tmp_path / name) for name in ("first", "second")]
+    hub.answers.clear()
+    for count, server in enumerate(servers, 1):
+        with closing(MilvusClient(server.uri)) as client, pytest.raises(MilvusException, match="not ready yet"):
+            create(client, "notes", local(wait="false"), 3)
+        wait_until("the download has begun", lambda count=count: len(hub.asked) == count)
+    for server in servers:
+        server.kill9()
+    assert len(list(models.rglob(".download-*"))) == 2
+    hub.answers.set()
+    with closing(MilvusClient(servers[0].start().uri)) as client:
+        create(client, "notes", local(), 3)
+    assert list(models.rglob(".download-*")) == []

@@ -1,4 +1,4 @@
-"""A name at a time means the same to every command, and a hole in the history is never taken for an answer."""
+"""A name at a time means the same to every command, and an incomplete history is never taken for an answer."""
 
 import json
 import shutil
@@ -219,8 +219,8 @@ def test_a_copy_with_an_older_history_says_so_and_restores_the_rest(server, clie
     with pytest.raises(RuntimeError) as partial:
         new.run("restore", "database", "default", "--at", then)
     for name in ("books", "branch", "dropped"):
-        assert f"the history of collection {name} has a hole" in done.stdout
-        assert f"collection default.{name} is left out: the history has a hole" in str(partial.value)
+        assert f"the history of collection {name} is incomplete" in done.stdout
+        assert f"collection default.{name} is left out: the history is incomplete" in str(partial.value)
         with pytest.raises(RuntimeError, match=f"collection {name} is unknown.*history/"):
             new.run("restore", "collection", name, "--at", then)
     assert "collection default.scratch is left out" in str(partial.value)

@@ -9,6 +9,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 from importing import importer
 from pymilvus import DataType, Function, FunctionType, MilvusException
+from shell import Shell
 
 pytestmark = pytest.mark.process
 
@@ -143,3 +144,10 @@ def test_an_import_keeps_its_vectors_while_a_part_of_a_piece_fails(limited):
     models.refuse = lambda texts: rows[300]["text"] in texts and failures(texts)
     assert imported(imports, rows) == ""
     check_stored_and_paid_once(imports, models, rows)
+
+
+def test_the_import_command_names_the_line_of_a_refused_text(limited, tmp_path):
+    imports, models = limited
+    models.refuse = lambda texts: (422, None) if "bad" in texts else None
+    (file := tmp_path / "notes.csv").write_text("id,text\n1,good\n2,bad\n")
+    assert "line 3" in Shell(imports.server).refused("import", file)

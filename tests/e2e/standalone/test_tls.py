@@ -5,6 +5,7 @@ import shutil
 import grpc
 import pytest
 from certificates import client_settings, write_certificates
+from cryptography import x509
 from pymilvus.grpc_gen import milvus_pb2, milvus_pb2_grpc
 from server import run_holdfast, wait_until
 from tls_clients import Writer, connect, first_line, served_certificate
@@ -86,3 +87,14 @@ def test_config_check_names_the_file_and_what_is_wrong(certs, tmp_path):
     check("does not belong to the certificate", TLS__KEY_FILE=str(certs / "client.key"))
     node = {"ROLES": "proxy", "NODE": "a", "STORE__PATH": str(tmp_path), "GRPC_ADVERTISED": "db.example:19530"}
     check("the certificate is not for db.example, but for", **node)
+
+
+def test_renewed_development_certificates_keep_their_hosts(tmp_path):
+    for hosts in ("db.example,192.0.2.1,2001:db8::1", "db.example,new.example"):
+        run_holdfast("certs", "dev", "--dir", str(tmp_path), "--host", hosts).check_returncode()
+    expected = ["localhost", "127.0.0.1", "::1", "db.example", "192.0.2.1", "2001:db8::1", "new.example"]
+    for name in ("server", "peer"):
+        certificate = x509.load_pem_x509_certificate((tmp_path / f"{name}.pem").read_bytes())
+        names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+        assert [str(host.value) for host in names] == expected
+        assert (tmp_path / f"{name}.key").stat().st_mode & 0o777 == 0o600

@@ -15,7 +15,7 @@ use arrow_array::{
 };
 use arrow_buffer::{Buffer, OffsetBuffer};
 use arrow_schema::Field;
-use holdfast_types::{CollectionSchema, Failure};
+use holdfast_types::{CollectionSchema, Failure, counted};
 
 use crate::{
     Selection,
@@ -60,9 +60,9 @@ pub(crate) fn read(
     let rows = files.first().map_or(0, |(_, header)| header.rows);
     if let Some((source, header)) = files.iter().find(|(_, header)| header.rows != rows) {
         return Err(Failure::invalid(format!(
-            "file {}: it has {} rows, and {} has {rows}",
+            "file {}: it has {}, and {} has {rows}",
             source.name(),
-            header.rows,
+            counted(header.rows, "row"),
             sources[0].name()
         )));
     }

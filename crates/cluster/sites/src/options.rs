@@ -101,7 +101,7 @@ impl Options {
         }
         if self.synchronous == Synchronous::Wait && !self.witness.is_empty() {
             return Err(
-                "witness: a site that has taken over has no standby to wait for: set synchronous to \"fall_back\", or do \
+                "witness: a site that has taken over has no standby site to wait for: set synchronous to \"fall_back\", or do \
                  without a witness"
                     .to_owned(),
             );

@@ -50,9 +50,9 @@ pub(crate) struct AddFlags {
     #[arg(long, value_name = "RULES")]
     keep: Option<Retention>,
     /// Interval between test restores of the newest backup, such as 7d.
-    #[arg(long = "test-restore-every", alias = "trial-every")]
+    #[arg(long, alias = "trial-every")]
     #[arg(value_name = "DURATION", value_parser = parse_duration)]
-    trial_every: Option<Duration>,
+    test_restore_every: Option<Duration>,
     /// A cheaper storage class for the objects that only old backups need, such as STANDARD_IA,
     /// NEARLINE or Cool.
     #[arg(long, value_name = "CLASS")]
@@ -103,7 +103,8 @@ pub(super) async fn run(flags: &RemoteFlags, command: ScheduleCommand) -> anyhow
 
 fn to_wire(add: AddFlags) -> anyhow::Result<pb::Schedule> {
     ensure!(
-        add.trial_every.is_none_or(|every| every.as_secs() > 0),
+        add.test_restore_every
+            .is_none_or(|every| every.as_secs() > 0),
         "--test-restore-every: it must be at least 1s; leave it out for none"
     );
     let template = add.create.named(add.name)?;
@@ -121,7 +122,7 @@ fn to_wire(add: AddFlags) -> anyhow::Result<pb::Schedule> {
         create: Some(template),
         when: when.to_string(),
         keep: add.keep.unwrap_or_default().to_string(),
-        trial_every_ms: ms(add.trial_every.unwrap_or_default()),
+        trial_every_ms: ms(add.test_restore_every.unwrap_or_default()),
         storage_class: class.to_owned(),
         storage_class_after_ms: ms(add.storage_class_after),
     })
@@ -135,7 +136,7 @@ fn show(all: Vec<pb::ScheduleInfo>, as_json: bool) -> anyhow::Result<String> {
         "TO",
         "NEXT",
         "NEWEST BACKUP",
-        "NEWEST TRIAL",
+        "NEWEST TEST RESTORE",
     ]);
     let mut listed = Vec::new();
     let mut problems = String::new();
@@ -144,8 +145,8 @@ fn show(all: Vec<pb::ScheduleInfo>, as_json: bool) -> anyhow::Result<String> {
         let create = schedule.create.unwrap_or_default();
         let pb::BackupName { location, name } = create.backup.unwrap_or_default();
         let backup = info.backup_ms.map(utc);
-        let trial = info.trial_ms.map(utc);
-        let trial_every = Duration::from_millis(schedule.trial_every_ms);
+        let test_restore = info.trial_ms.map(utc);
+        let test_restore_every = Duration::from_millis(schedule.trial_every_ms);
         let class = Some(schedule.storage_class).filter(|class| !class.is_empty());
         let after = format_duration(Duration::from_millis(schedule.storage_class_after_ms));
         let scopes = create.scopes.iter();
@@ -154,9 +155,9 @@ fn show(all: Vec<pb::ScheduleInfo>, as_json: bool) -> anyhow::Result<String> {
             "name": name, "when": schedule.when, "keep": schedule.keep, "to": location,
             "only": scopes.collect::<Vec<_>>(), "users": create.with_users, "full": create.is_full,
             "rate": create.bytes_per_second,
-            "trial_every": (!trial_every.is_zero()).then(|| format_duration(trial_every).to_string()),
+            "trial_every": (!test_restore_every.is_zero()).then(|| format_duration(test_restore_every).to_string()),
             "storage_class": class, "storage_class_after": class.as_ref().map(|_| after.to_string()),
-            "next": utc(info.next_ms), "newest_backup": backup, "newest_trial": trial,
+            "next": utc(info.next_ms), "newest_backup": backup, "newest_trial": test_restore,
             "problems": info.problems,
         }));
         for problem in &info.problems {
@@ -179,7 +180,7 @@ fn show(all: Vec<pb::ScheduleInfo>, as_json: bool) -> anyhow::Result<String> {
             },
             utc(info.next_ms),
             backup.unwrap_or_default(),
-            trial.unwrap_or_default(),
+            test_restore.unwrap_or_default(),
         ]);
     }
     let mut text = String::new();

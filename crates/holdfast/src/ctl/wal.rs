@@ -8,6 +8,7 @@ use holdfast_admin::text::Table;
 use holdfast_admin::text::status::print_damaged;
 use holdfast_admin::wal::DamagedLog;
 use holdfast_proto::admin::{self as pb, method};
+use holdfast_types::counted;
 use serde_json::Value;
 
 use super::{Answer, cell, list};
@@ -64,7 +65,10 @@ pub(super) async fn run(
                 0 => format!(
                     "{node} is not needed any more: stop it, then run holdfast ctl wal forget {node}\n"
                 ),
-                n => format!("{node} gets no new segments; {n} segments still need its copy\n"),
+                n => format!(
+                    "{node} gets no new segments; it still has a needed copy of {}\n",
+                    counted(n, "segment")
+                ),
             }
         }
         WalCommand::Forget { node } => {
@@ -116,7 +120,11 @@ fn status(summary: &Value) -> anyhow::Result<String> {
             n => {
                 let named = Vec::from_iter(short.iter().take(LISTED_MAX).map(cell));
                 let more = if n > LISTED_MAX { ", ..." } else { "" };
-                format!("{n} segments lack a copy: {}{more}", named.join(", "))
+                format!(
+                    "a copy is missing for {}: {}{more}",
+                    counted(n, "segment"),
+                    named.join(", ")
+                )
             }
         };
         table.row(cells(log, "log epoch writer phase segments stored first").chain([copies]));

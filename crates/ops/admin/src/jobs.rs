@@ -2,7 +2,7 @@
 
 use holdfast_meta::{Job, JobState, Work};
 use holdfast_proto::{admin as pb, backup};
-use holdfast_types::Failure;
+use holdfast_types::{Failure, counted};
 
 use crate::AdminService;
 
@@ -52,7 +52,11 @@ fn info(job: &Job) -> pb::JobInfo {
         (JobState::Pending, _) => String::new(),
         (_, Work::Import(import)) if !import.is_checked => "checking the files".to_owned(),
         (_, Work::Import(import)) => {
-            format!("{} of {} rows are stored", import.rows, import.rows_total())
+            format!(
+                "stored {} of {}",
+                import.rows,
+                counted(import.rows_total(), "row")
+            )
         }
         (JobState::Running, Work::Backup(_, progress)) => progress.phase.clone(),
         (JobState::Running, Work::Compaction(_)) => "merging".to_owned(),
@@ -60,7 +64,11 @@ fn info(job: &Job) -> pb::JobInfo {
             format!("moving objects to {}", it.storage_class)
         }
         (JobState::Completed, Work::Transition(it)) => {
-            format!("{} objects were moved to {}", it.moved, it.storage_class)
+            format!(
+                "moved {} to {}",
+                counted(it.moved, "object"),
+                it.storage_class
+            )
         }
         (JobState::Running, Work::Encryption(_)) => "encrypting files".to_owned(),
         (JobState::Completed, Work::Backup(..) | Work::Compaction(_) | Work::Encryption(_)) => {

@@ -8,6 +8,7 @@ use holdfast_proto::{
     field_data, kv,
     milvus::{common::ConsistencyLevel, milvus::QueryRequest},
 };
+use holdfast_types::counted;
 use prost::Message;
 
 use crate::{
@@ -238,8 +239,8 @@ impl<'a> Pages<'a> {
             let keys = page.hashes.len() as u64;
             // A bounded read is enough: the strong read of the page has just waited for Milvus's
             // next tick.
-            let counted = rows.count_at(range.clone(), ConsistencyLevel::Bounded);
-            if counted.await? == keys {
+            let counting = rows.count_at(range.clone(), ConsistencyLevel::Bounded);
+            if counting.await? == keys {
                 return Ok((page, 0));
             }
             let others = match keys {
@@ -254,7 +255,8 @@ impl<'a> Pages<'a> {
                 return Ok((page, rows.count(range).await?.saturating_sub(keys)));
             }
             self.shrink(anyhow!(
-                "the source counts {skipped} rows that it does not return, where {range:?}: stop its writers, and run the command again"
+                "the source counts {} that it does not return, where {range:?}: stop its writers, and run the command again",
+                counted(skipped, "row")
             ))?;
         }
     }

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use holdfast_types::counted;
 use serde::{Serialize, Serializer};
 
 use crate::rows::{Key, list};
@@ -167,7 +168,8 @@ impl fmt::Display for CollectionReport {
             let written = self.written;
             writeln!(
                 f,
-                "{equal} rows verified, hash {hash:016x}, {written} written"
+                "{} verified, hash {hash:016x}, {written} written",
+                counted(equal, "row")
             )?;
         }
         if let Some(found) = &self.comparison {

@@ -3,7 +3,7 @@
 use anyhow::{Context, ensure};
 use holdfast_proto::milvus::schema::FieldData;
 use holdfast_row_files::{ColumnMap, Form, Selection, read};
-use holdfast_types::{CollectionSchema, Failure};
+use holdfast_types::{CollectionSchema, Failure, counted};
 
 use crate::{
     files::{Files, Group},
@@ -32,9 +32,9 @@ pub(crate) fn join(files: &mut Files, profile: &mut Profile) -> anyhow::Result<O
     }
     ensure!(
         first.rows == second.rows,
-        "{} has {} rows and {} has {}, so they can't be joined. Correct them, or import each by itself",
+        "{} has {} and {} has {}, so they can't be joined. Correct them, or import each by itself",
         first.name,
-        first.rows,
+        counted(first.rows, "row"),
         second.name,
         second.rows
     );

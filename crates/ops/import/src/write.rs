@@ -19,7 +19,7 @@ use holdfast_proto::{
     },
 };
 use holdfast_row_files::Piece;
-use holdfast_types::{FunctionKind, ModelCause, namespace::NAMESPACE_COLUMN};
+use holdfast_types::{FunctionKind, ModelCause, counted, namespace::NAMESPACE_COLUMN};
 use tokio::runtime::Handle;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -248,12 +248,17 @@ other => other,
             num_rows: rows,
         );
         let stored = server.call(insert).await.with_context(|| {
-            format!("the import has stopped after {first} rows of {}, and continues when you run it again", group.name)
+            format!(
+                "the import has stopped after {} of {}, and continues when you run it again",
+                counted(first, "row"),
+                group.name
+            )
         })?;
         ensure!(
             stored.insert_cnt == i64::from(rows),
-            "the server has stored {} of {rows} rows",
-            stored.insert_cnt
+            "the server has stored {} of {}",
+            stored.insert_cnt,
+            counted(rows, "row")
         );
         Ok(())
     }

@@ -20,13 +20,13 @@ impl Seeder<'_> {
             if let Some(former) = origin.topology.as_ref().filter(|_| !standby_of.is_empty()) {
                 if former.site(former.me).is_some_and(|it| it.address == *standby_of) {
                     return Err(Failure::invalid(
-                        "standby_of names the site that this server was bootstrapped from: a standby of it starts with empty data",
+                        "standby_of names the site that this server was bootstrapped from: a standby site of it starts with empty data",
                     ));
                 }
                 return rejoin(origin, topology, self.options);
             }
             if !standby_of.is_empty() {
-                tracing::warn!(standby_of, "this server is isolated, or its source had no other site, so it follows no primary: a new standby starts with empty data");
+                tracing::warn!(standby_of, "this server is isolated, or its source had no other site, so it follows no primary: a new standby site starts with empty data");
             }
             if me.address.is_empty() {
                 self.address.clone_into(&mut me.address);
@@ -106,7 +106,7 @@ impl Region {
 fn rejoin(origin: &mut Origin, alone: &mut Topology, options: &Options) -> Result<(), Failure> {
     let refused = |why: &str| {
         Failure::invalid(format!(
-            "this server can't rejoin, because {why}: start a standby with empty data instead"
+            "this server can't rejoin, because {why}: start a standby site with empty data instead"
         ))
     };
     if origin.is_isolated() {

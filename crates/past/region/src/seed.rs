@@ -144,7 +144,7 @@ impl Seeder<'_> {
             || snapshot.databases().any(|it| it.name != DEFAULT_DATABASE);
         if snapshot.topology().is_none() && has_data {
             return Err(Failure::invalid(
-                "standby_of: this server has collections or databases of its own, which a standby would lose: start it with empty data, or remove the setting",
+                "standby_of: this server has collections or databases of its own, which a standby site would lose: start it with empty data, or remove the setting",
             ));
         }
         Ok(())

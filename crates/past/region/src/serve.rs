@@ -57,7 +57,7 @@ impl Region {
         };
         if ours.me == theirs.me || !is_same(ours.me) || !is_same(theirs.me) {
             return Err(Failure::invalid(
-                "the caller is not one of this server's sites, or was removed: start it with empty data to make it a standby again",
+                "the caller is not one of this server's sites, or was removed: start it with empty data to make it a standby site again",
             ));
         }
         let differs = |their: &Group| {

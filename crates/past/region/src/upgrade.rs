@@ -35,7 +35,7 @@ impl Region {
             Ok(())
         } else {
             Err(Failure::invalid(format!(
-                "the primary writes format level {ours}, and the standby is at level {theirs}: {remedy}"
+                "the primary writes format level {ours}, and the standby site is at level {theirs}: {remedy}"
             )))
         }
     }

@@ -26,7 +26,7 @@ use holdfast_meta::topology::{Group, Topology};
 use holdfast_proto::admin::{RegionCommand, regions_client::RegionsClient};
 use holdfast_proxy::Sites;
 use holdfast_sites::failure_of;
-use holdfast_types::{Code, Failure, Timestamp};
+use holdfast_types::{Code, Failure, Timestamp, counted};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
@@ -333,10 +333,10 @@ async fn name_rows(
     let mut found = vec![Difference {
         what: format!("the rows of {name}"),
         how: format!(
-            "differ in at least {} of their keys: {} has {} rows, {} has {}",
+            "differ in at least {} of their keys: {} has {}, {} has {}",
             buckets.len(),
             pair[0].name(),
-            here.rows,
+            counted(here.rows, "row"),
             pair[1].name(),
             there.rows
         ),

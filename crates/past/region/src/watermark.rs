@@ -49,7 +49,7 @@ impl Watermark {
         {
             return Ok(());
         }
-        let problem = "the standby has schemas that the primary lacks: fail over to it, or start it with empty data";
+        let problem = "the standby site has schemas that the primary lacks: fail over to it, or start it with empty data";
         Err(Failure::new(Code::Corrupt, problem))
     }
 

@@ -19,7 +19,7 @@
 //! | `retention` | which backups of a schedule have expired                |
 //! | `inspect` | whether the newest backups could be restored             |
 //! | `transition` | moving old backups to a cheaper storage class         |
-//! | `trial`   | proving a backup by a test restore                |
+//! | `test_restore` | proving a backup by a test restore                |
 //! | `users`   | users and roles in backups                               |
 //! | `compare` | comparing what nodes answer with the rows in files       |
 
@@ -40,8 +40,8 @@ mod schedules;
 mod snapshots;
 mod sources;
 mod state;
+mod test_restore;
 mod transition;
-mod trial;
 mod users;
 
 use holdfast_backup::Progress;

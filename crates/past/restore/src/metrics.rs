@@ -15,7 +15,7 @@ pub(crate) fn schedule(schedule: &Schedule, status: &ScheduleStatus, now_ms: u64
     let trial_ms = status.trial.good_ms;
     for (kind, good_ms, due_ms) in [
         ("backup", backup_ms, Some(schedule.backup_after(backup_ms))),
-        ("trial", trial_ms, schedule.trial_after(trial_ms)),
+        ("trial", trial_ms, schedule.test_restore_after(trial_ms)),
     ] {
         if let Some(due_ms) = due_ms {
             let age = since(good_ms.max(schedule.created_ms));

@@ -20,7 +20,7 @@ const NAME_LENGTH_MAX: usize = 64;
 const BACKUP_RETRY_MS: u64 = 15 * 60_000;
 /// Time after which a failed test restore or storage class transition is retried. These cost more
 /// than a backup.
-const TRIAL_RETRY_MS: u64 = 60 * 60_000;
+const TEST_RESTORE_RETRY_MS: u64 = 60 * 60_000;
 /// Maximum time between two transitions. Each costs a request for every object of the old backups.
 const TRANSITION_EVERY_MS: u64 = 24 * 60 * 60_000;
 /// Maximum length of the name of a storage class.
@@ -188,7 +188,7 @@ impl Schedule {
 
     /// Like [`Self::backup_after`], for test restores.
     #[must_use]
-    pub fn trial_after(&self, last_ms: u64) -> Option<u64> {
+    pub fn test_restore_after(&self, last_ms: u64) -> Option<u64> {
         self.trial_every_ms.map(|every| match last_ms {
             0 => self.created_ms,
             _ => last_ms.saturating_add(every),
@@ -205,10 +205,10 @@ impl Schedule {
     /// When the next test restore begins. `None` if none are configured, or there is no backup to
     /// test.
     #[must_use]
-    pub fn next_trial(&self, status: &ScheduleStatus, now_ms: u64) -> Option<u64> {
+    pub fn next_test_restore(&self, status: &ScheduleStatus, now_ms: u64) -> Option<u64> {
         let step = &status.trial;
-        let due = self.trial_after(step.started_ms)?;
-        (status.backup.good_ms > 0).then(|| step.next(due, TRIAL_RETRY_MS, now_ms))
+        let due = self.test_restore_after(step.started_ms)?;
+        (status.backup.good_ms > 0).then(|| step.next(due, TEST_RESTORE_RETRY_MS, now_ms))
     }
 
     /// When the next transition begins. `None` without a storage class, or without a backup.
@@ -217,7 +217,7 @@ impl Schedule {
         let step = &status.transition;
         let every = self.tiering.as_ref()?.after_ms.min(TRANSITION_EVERY_MS);
         let due = step.started_ms.saturating_add(every);
-        (status.backup.good_ms > 0).then(|| step.next(due, TRIAL_RETRY_MS, now_ms))
+        (status.backup.good_ms > 0).then(|| step.next(due, TEST_RESTORE_RETRY_MS, now_ms))
     }
 }
 

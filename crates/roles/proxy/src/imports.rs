@@ -36,7 +36,7 @@ use holdfast_models::Patience;
 use holdfast_node_api::Importer;
 use holdfast_proto::{backup::BackupJob, status};
 use holdfast_row_files::Source;
-use holdfast_types::{Code, Failure, FunctionKind};
+use holdfast_types::{Code, Failure, FunctionKind, counted};
 use tokio::time::Instant;
 
 pub use self::workers::ListWorkers;
@@ -136,12 +136,18 @@ impl Executor for Imports {
                 is_checked: true,
                 ..
             }) if job.is_cancelled => {
-                format!("{reason}; at least {rows} rows were stored before, and stay")
+                format!(
+                    "{reason}; the collection keeps at least {} that the import had stored",
+                    counted(rows, "row")
+                )
             }
             Some(Import {
                 rows: rows @ 1.., ..
             }) => {
-                format!("{reason}; {rows} rows were stored before, and stay")
+                format!(
+                    "{reason}; the collection keeps {} that the import had stored",
+                    counted(rows, "row")
+                )
             }
             _ => reason,
         };

@@ -172,7 +172,7 @@ async fn catch_up(node: &Node, state_at: StateAt, last: Lsn) -> Option<(StateAt,
         // That record is not in the log, so the state is wrong.
         tracing::error!(
             channel = %state.id, %position, %last,
-            "this standby had applied a record that the log does not have; discarding its state \
+            "this standby stream-node had applied a record that the log does not have; discarding its state \
              and replaying the log"
         );
         metrics::ahead_of_log();
@@ -188,7 +188,7 @@ async fn catch_up(node: &Node, state_at: StateAt, last: Lsn) -> Option<(StateAt,
         Err(error) => {
             tracing::warn!(
                 channel = %state.id, %position, %last, %error,
-                "the state of this standby could not be completed; discarding it and replaying \
+                "the state of this standby stream-node could not be completed; discarding it and replaying \
                  the log"
             );
             None

@@ -62,7 +62,7 @@ impl Export {
     ///
     /// # Errors
     /// Those of [`Access::restore_export`].
-    pub async fn restores_on_trial(&self) -> Result<bool, Failure> {
+    pub async fn passes_test_restore(&self) -> Result<bool, Failure> {
         let access = Access::open(Arc::new(MemoryStore::new())).await?;
         access.restore_export(self).await?;
         let found = access.export().await?;

@@ -117,7 +117,7 @@ impl StreamRouter {
             Ok(Ok(answer)) => return answered(answer),
             // If the request is at fault, the owner says so too.
             Ok(Err(error)) => {
-                tracing::debug!(%address, %error, "a standby did not answer a read; asking the owner");
+                tracing::debug!(%address, %error, "a standby stream-node did not answer a read; asking the owner");
                 false
             }
             Err(_) => true,

@@ -26,9 +26,15 @@ fn status_shows_disks_that_are_of_no_use() {
     let mut survey = cluster(&["a", "b", "c"]);
     check(&survey, &["  ok  ", "all 3 there"]);
     reports(&mut survey, 1, ReportedState::DataLoss, 12);
-    check(&survey, &["lost data", "2 segments lack a copy: 1, 2"]);
+    check(
+        &survey,
+        &["lost data", "a copy is missing for 2 segments: 1, 2"],
+    );
     reports(&mut survey, 1, ReportedState::ReadOnly, 12);
-    check(&survey, &["read-only", "2 segments lack a copy: 1, 2"]);
+    check(
+        &survey,
+        &["read-only", "a copy is missing for 2 segments: 1, 2"],
+    );
 }
 
 #[test]

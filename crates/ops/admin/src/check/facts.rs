@@ -55,7 +55,7 @@ pub(super) struct FullSchedule {
     pub(super) name: String,
     pub(super) location: String,
     pub(super) backup: ScheduleStep,
-    pub(super) trial: ScheduleStep,
+    pub(super) test_restore: ScheduleStep,
 }
 
 impl AdminService {
@@ -96,7 +96,7 @@ impl AdminService {
                     name: template.backup().name.clone(),
                     location: template.backup().location.clone(),
                     backup: stored.status.backup,
-                    trial: stored.status.trial,
+                    test_restore: stored.status.trial,
                 });
             }
         }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use holdfast_meta::topology::DEFAULT_GROUP;
 use holdfast_region::{GroupStatus, Role, SiteStatus};
 use holdfast_settings::{Config, Kind};
+use holdfast_types::counted;
 
 use super::{
     Check, Finding, Tier,
@@ -16,7 +17,7 @@ pub(crate) const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 /// Maximum age of the last good backup. It lets a daily schedule miss one run.
 pub(crate) const BACKUP_DAYS_MAX: u64 = 2;
 /// Maximum age of the last test restore. It lets a monthly test be a few days late.
-pub(crate) const TRIAL_DAYS_MAX: u64 = 35;
+pub(crate) const TEST_RESTORE_DAYS_MAX: u64 = 35;
 /// Maximum lag at which an archive, a second bucket or a standby site still counts for a tier.
 pub(crate) const LAG_SECONDS_MAX: u64 = 60;
 /// Number of names that a finding lists.
@@ -174,8 +175,8 @@ fn mistakes(facts: &Facts) -> Vec<Gap> {
     if let Some(first) = facts.status.damage.first() {
         gaps.push(gap(
             format!(
-                "{} objects are damaged or missing, first: {first}",
-                facts.status.damaged_objects
+                "found {} damaged or missing, first: {first}",
+                counted(facts.status.damaged_objects, "object")
             ),
             "holdfast store scrub --repair",
         ));
@@ -221,14 +222,14 @@ fn backups(facts: &Facts) -> Vec<Gap> {
     if !runs_schedules(&facts.site) {
         return Vec::new();
     }
-    let trials = outside.iter().map(|it| &it.trial);
-    let trial = trials.max_by_key(|it| (it.good_ms, it.started_ms));
+    let test_restores = outside.iter().map(|it| &it.test_restore);
+    let test_restore = test_restores.max_by_key(|it| (it.good_ms, it.started_ms));
     let steps = [
         ("backup", &newest.backup, BACKUP_DAYS_MAX),
         (
             "test restore",
-            trial.unwrap_or(&newest.trial),
-            TRIAL_DAYS_MAX,
+            test_restore.unwrap_or(&newest.test_restore),
+            TEST_RESTORE_DAYS_MAX,
         ),
     ];
     let mut gaps = Vec::new();
@@ -365,7 +366,7 @@ fn serving_nodes(facts: &Facts) -> Vec<Gap> {
     if !exposed.is_empty() && zones_with(status, "stream-node").len() >= 2 {
         gaps.push(gap(
             format!(
-                "no standby in another zone can take over {}",
+                "no standby stream-node in another zone can take over {}",
                 names(&exposed)
             ),
             "wait until it has caught up: holdfast ctl status --server PROXY",

@@ -90,7 +90,7 @@ fn flawless() -> Facts {
             name: "daily".to_owned(),
             location: "offsite".to_owned(),
             backup: done.clone(),
-            trial: done,
+            test_restore: done,
         }],
         with_one_replica: Vec::new(),
         replicated: vec![replicated(&["a b"]), replicated(&["a b", "c"])],
@@ -129,12 +129,12 @@ fn backups_must_be_recent_tried_and_protected() {
     check(|it| it.schedules.clear(), single, "no schedule");
     check(|it| it.now_ms += DAY_MS, single, "backup is 2 days old");
     check(
-        |it| it.schedules[0].trial.good_ms = 0,
+        |it| it.schedules[0].test_restore.good_ms = 0,
         single,
         "no scheduled test restore",
     );
     check(
-        |it| it.schedules[0].trial.good_ms -= 40 * DAY_MS,
+        |it| it.schedules[0].test_restore.good_ms -= 40 * DAY_MS,
         single,
         "41 days",
     );
@@ -159,7 +159,7 @@ fn backups_must_be_recent_tried_and_protected() {
 fn an_earlier_success_does_not_hide_a_failure() {
     let problem = || Some("an object is damaged".to_owned());
     check(
-        |it| it.schedules[0].trial.problem = problem(),
+        |it| it.schedules[0].test_restore.problem = problem(),
         Tier::Single,
         "is damaged",
     );
@@ -173,7 +173,7 @@ fn an_earlier_success_does_not_hide_a_failure() {
 #[test]
 fn a_remedy_leaves_existing_schedules_alone() {
     let mut facts = flawless();
-    facts.schedules[0].trial.good_ms = 0;
+    facts.schedules[0].test_restore.good_ms = 0;
     let remedy = &judge(&facts).findings[0].remedy;
     assert!(remedy.starts_with("holdfast backup schedule add daily2 "));
     assert!(remedy.ends_with(" --to offsite"));

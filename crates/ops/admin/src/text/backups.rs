@@ -12,6 +12,7 @@ use holdfast_proto::backup::{
 use holdfast_types::{
     Timestamp,
     backup::{BackupProgress, Logins},
+    counted,
 };
 use serde_json::json;
 
@@ -48,9 +49,9 @@ pub fn progress(progress: &BackupProgress) -> String {
 /// How far an export is.
 pub fn rows_progress(rows: Option<u64>, rows_done: u64, elapsed: Duration) -> String {
     let Some(rows) = rows else {
-        return format!("exporting: {rows_done} rows");
+        return format!("exporting: {}", counted(rows_done, "row"));
     };
-    let mut text = format!("exporting: {rows_done} of {rows} rows");
+    let mut text = format!("exporting: {rows_done} of {}", counted(rows, "row"));
     if rows_done > 0 && elapsed.as_secs() > 0 {
         let left = rows.saturating_sub(rows_done) as f64 / rows_done as f64;
         text += &format!(", {} left", short(left * elapsed.as_secs_f64()));
@@ -82,18 +83,21 @@ pub fn text(task: &BackupTask, report: &BackupReport, progress: &BackupProgress)
             format!("backup {} is damaged\n", backup.name)
         }
         BackupTask::Verify(backup) => format!(
-            "backup {} is whole: {} objects with {} were read and are as they were written\n",
+            "backup {} is whole: {} with {} read back as written\n",
             backup.name,
-            progress.objects,
+            counted(progress.objects, "object"),
             size(progress.bytes)
         ),
         BackupTask::VerifyByRestore(backup) => {
             let collections = report.backups.iter().flat_map(|found| &found.collections);
             format!(
-                "backup {} is whole: its {} collections passed a test restore, and queries return all of their {} rows with the values in the backup\n",
+                "backup {} is whole: its {} passed a test restore, and queries return the {} with the values in the backup\n",
                 backup.name,
-                collections.clone().count(),
-                collections.map(|collection| collection.rows).sum::<u64>()
+                counted(collections.clone().count(), "collection"),
+                counted(
+                    collections.map(|collection| collection.rows).sum::<u64>(),
+                    "row"
+                )
             )
         }
         BackupTask::Delete(backup) => format!(
@@ -127,8 +131,10 @@ pub fn text(task: &BackupTask, report: &BackupReport, progress: &BackupProgress)
             );
             let line = |c: &RestoredCollection| {
                 format!(
-                    "{}.{} is a branch of {of}, with {} rows\n",
-                    c.database, c.name, c.rows
+                    "{}.{} is a branch of {of}, with {}\n",
+                    c.database,
+                    c.name,
+                    counted(c.rows, "row")
                 )
             };
             report.restored.iter().map(line).collect()
@@ -182,7 +188,10 @@ fn restored(collection: &RestoredCollection) -> String {
         rows,
         previous,
     } = collection;
-    let mut text = format!("{database}.{name} is restored, with {rows} rows\n");
+    let mut text = format!(
+        "{database}.{name} is restored, with {}\n",
+        counted(rows, "row")
+    );
     if let Some(previous) = previous {
         let whole = match database.as_str() {
             DEFAULT_DATABASE => name.clone(),
@@ -197,8 +206,8 @@ fn restored(collection: &RestoredCollection) -> String {
 
 fn restored_rows(restore: &RestoreRows, rows: RestoredRows) -> String {
     format!(
-        "{} rows of {}.{} matched at {}\n{}",
-        rows.deleted + rows.changed + rows.unchanged,
+        "{} of {}.{} matched at {}\n{}",
+        counted(rows.deleted + rows.changed + rows.unchanged, "row"),
         restore.database,
         restore.collection,
         utc(restore.at),
@@ -216,8 +225,8 @@ fn restored_namespace(restore: &RestoreNamespace, rows: RestoredRows) -> String 
         None => String::new(),
     };
     let mut text = format!(
-        "namespace {namespace} of {collection} had {} rows {from}\n{}",
-        rows.deleted + rows.changed + rows.unchanged,
+        "namespace {namespace} of {collection} had {} {from}\n{}",
+        counted(rows.deleted + rows.changed + rows.unchanged, "row"),
         row_counts(rows, restore.is_dry_run)
     );
     if let Some(at) = rows.undo_at {
@@ -267,8 +276,8 @@ fn undone(
         "are back"
     };
     format!(
-        "the delete removed {} rows of {}.{}\n  {deleted} {back}\n  {changed} were written or deleted again since, and stay as they are\n",
-        deleted + changed,
+        "the delete removed {} of {}.{}\n  {deleted} {back}\n  {changed} were written or deleted again since, and stay as they are\n",
+        counted(deleted + changed, "row"),
         undo.database,
         undo.collection
     )
@@ -321,12 +330,13 @@ fn just_before(event: &HistoryEvent) -> String {
 fn described(backup: &BackupSummary) -> String {
     let rows: u64 = backup.collections.iter().map(|c| c.rows).sum();
     format!(
-        "backup {}: everything written up to {}\n  {} collections, {rows} rows, {} in {} objects, ",
+        "backup {}: everything written up to {}\n  {}, {}, {} in {}, ",
         backup.name,
         utc(backup.timestamp),
-        backup.collections.len(),
+        counted(backup.collections.len(), "collection"),
+        counted(rows, "row"),
         size(backup.bytes),
-        backup.objects,
+        counted(backup.objects, "object")
     )
 }
 

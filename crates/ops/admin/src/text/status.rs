@@ -7,6 +7,7 @@ use crate::status::{
 use bytesize::ByteSize;
 use holdfast_meta::DEFAULT_DATABASE;
 use holdfast_runtime::escape::one_line;
+use holdfast_types::counted;
 
 use super::Table;
 use crate::wal::DamagedLog;
@@ -226,8 +227,8 @@ fn print_problems(status: &Status, text: &mut String) {
     );
     if status.damaged_objects > 0 {
         *text += &format!(
-            "{} objects are damaged or missing: run holdfast store scrub --repair\n",
-            status.damaged_objects
+            "found {} damaged or missing: run holdfast store scrub --repair\n",
+            counted(status.damaged_objects, "object")
         );
     }
     if !status.without_object_store.is_empty() {

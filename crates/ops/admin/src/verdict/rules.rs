@@ -14,7 +14,7 @@ use super::{
     Verdict,
 };
 use crate::check::rules::{
-    BACKUP_DAYS_MAX, DAY_MS, KEY_REMEDY, LAG_SECONDS_MAX, TRIAL_DAYS_MAX, add_schedule,
+    BACKUP_DAYS_MAX, DAY_MS, KEY_REMEDY, LAG_SECONDS_MAX, TEST_RESTORE_DAYS_MAX, add_schedule,
     is_in_own_bucket, runs_schedules, why_not_following,
 };
 
@@ -133,7 +133,7 @@ impl Assessment<'_> {
         // A scrub pass may take a whole interval, and may have to be repeated once.
         let interval_days = config.scrub.interval.as_secs().div_ceil(DAY_MS / 1_000);
         let days_max = if interval_days == 0 {
-            TRIAL_DAYS_MAX
+            TEST_RESTORE_DAYS_MAX
         } else {
             3 * interval_days
         };
@@ -381,12 +381,12 @@ fn flaw_of(backup: &InspectedBackup) -> Option<(Safety, String, String)> {
         ),
         None if backup
             .test_age_ms
-            .is_none_or(|ms| ms / DAY_MS >= TRIAL_DAYS_MAX) =>
+            .is_none_or(|ms| ms / DAY_MS >= TEST_RESTORE_DAYS_MAX) =>
         {
             (
                 Unknown,
                 format!(
-                    "no backup in {} has passed a test restore in the last {TRIAL_DAYS_MAX} days",
+                    "no backup in {} has passed a test restore in the last {TEST_RESTORE_DAYS_MAX} days",
                     backup.location
                 ),
                 test,

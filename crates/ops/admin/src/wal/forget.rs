@@ -3,6 +3,7 @@
 use anyhow::{Context, bail, ensure};
 use holdfast_meta::{Txn, TxnOutcome};
 use holdfast_quorum_wal::survey::ask_node;
+use holdfast_types::counted;
 use holdfast_wal_protocol::meta::{NodeRegistration, NodeState, node_key, retired_key};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -35,9 +36,9 @@ pub async fn forget(client: &ClusterClient, name: &str) -> anyhow::Result<Forgot
         let needed = needed_by(store, node.storage).await?;
         ensure!(
             needed.is_empty(),
-            "{} segments count on the copy that {name} has: start it again and drain it (holdfast ctl wal drain {name}), or, if \
+            "{name} has a needed copy of {}: start it again and drain it (holdfast ctl wal drain {name}), or, if \
              its disk is lost for good, give that up (holdfast ctl wal give-up {name})",
-            needed.len()
+            counted(needed.len(), "segment")
         );
         // The disk stays on record so that an old copy of it can be recognised. It may join again
         // unless it failed or lost data.
@@ -95,7 +96,7 @@ mod tests {
         let written = store.txn(txn).await.unwrap();
         assert!(matches!(written, TxnOutcome::Done { .. }));
         let refused = forget(&client, &node.node).await.err().unwrap().to_string();
-        assert!(refused.starts_with("1 segments count on"), "{refused}");
+        assert!(refused.contains("a needed copy of 1 segment:"), "{refused}");
         let deleted = store.txn(Txn::new().delete(&of_log)).await.unwrap();
         assert!(matches!(deleted, TxnOutcome::Done { .. }));
         forget(&client, &node.node).await.unwrap();

@@ -79,7 +79,7 @@ impl Summary {
         );
         anyhow::ensure!(
             !self.has_damaged_history,
-            "the history has a hole: all collections are served, but the moments that need those objects are refused"
+            "the history is incomplete: all collections are served, but the moments that need those objects are refused"
         );
         // What has expired may have been deleted while the store was copied.
         let start = Timestamp::from_unix_ms(SystemClock::new().unix_ms_ago(window));

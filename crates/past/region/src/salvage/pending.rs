@@ -9,7 +9,7 @@ use holdfast_history::{Change, Rows};
 use holdfast_node_api::write::WriteRequest;
 use holdfast_proto::admin::AppliedCollection;
 use holdfast_types::{
-    ChannelId, Failure, FieldSchema, PartitionId, Pk, PkList, Timestamp, columns,
+    ChannelId, Failure, FieldSchema, PartitionId, Pk, PkList, Timestamp, columns, counted,
 };
 use holdfast_wal::record::{Record, WritePart, WriteRecord};
 
@@ -346,7 +346,8 @@ impl Pending {
             add_problem(
                 &mut self.report,
                 format!(
-                    "no log reaches back to the failover, so {absent} rows are left out that may have been deleted since: to write them, use --allow-deleted"
+                    "no log reaches back to the failover, so the salvage leaves out {} that may have been deleted since: to write them, use --allow-deleted",
+                    counted(absent, "row")
                 ),
             );
         }
@@ -358,9 +359,10 @@ impl Pending {
         let imports = std::mem::take(&mut self.imports);
         let again = self.skip(|_, last| imports.is_completed(last.client));
         if again > 0 {
-            self.report
-                .notes
-                .push(format!("{again} rows were imported here too"));
+            self.report.notes.push(format!(
+                "this site has imported {} too",
+                counted(again, "row")
+            ));
         }
         for job in &imports.abandoned {
             let problem =
@@ -376,7 +378,8 @@ impl Pending {
         if let Some(until) = expired.and_then(|it| it.written) {
             let count = self.skip(|_, last| last.partition.is_some() && last.ts <= until);
             self.report.notes.push(format!(
-                "{count} rows have expired; the TTL of the others begins again"
+                "{} expired; the TTL of the others begins again",
+                counted(count, "row")
             ));
         }
         for partition in self.target.old.partitions.clone() {
@@ -391,7 +394,8 @@ impl Pending {
                     ("was", "use --overwrite")
                 };
                 let problem = format!(
-                    "{count} rows belong to partition {}, which {was} dropped since: to get them, create it and {remedy}",
+                    "{} belonged to partition {}, which {was} dropped since: to get them, create it and {remedy}",
+                    counted(count, "row"),
                     partition.name
                 );
                 add_problem(&mut self.report, problem);

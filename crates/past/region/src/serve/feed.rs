@@ -346,7 +346,7 @@ impl Feed {
         let last = Lsn(end.map_or(0, |end| end.lsn).min(u64::MAX - 1));
         let differs = |why: &dyn std::fmt::Display| {
             let problem = format!(
-                "the standby has records of channel {channel} that the primary lacks ({why}): fail over to it, or start it with empty data"
+                "the standby site has records of channel {channel} that the primary lacks ({why}): fail over to it, or start it with empty data"
             );
             Failure::new(Code::Corrupt, problem)
         };
@@ -423,7 +423,7 @@ fn check_nothing_lost(ours: Lsn, theirs: &pb::ReplicatedEnd) -> Result<(), Failu
         return Ok(());
     }
     let problem = format!(
-        "the primary has lost records of channel {} that the standby may have: fail over to it, or start it with empty data",
+        "the primary has lost records of channel {} that the standby site may have: fail over to it, or start it with empty data",
         theirs.channel
     );
     Err(Failure::new(Code::Corrupt, problem))

@@ -33,7 +33,7 @@ impl Region {
         }
         if joining.cluster == self.cluster {
             return Err(Failure::invalid(
-                "standby_of names the server itself, or a copy of its data: a standby starts with none",
+                "standby_of names the server itself, or a copy of its data: a standby site starts with none",
             ));
         }
         self.check_level(
@@ -92,7 +92,7 @@ fn with_site(before: &Topology, joining: &Site) -> Result<Topology, Failure> {
         .find(|site| is_replaced(site) && is_primary(site))
     {
         return Err(Failure::invalid(format!(
-            "{} at {} is a primary: give the standby another region.name and region.address",
+            "{} at {} is a primary: give the standby site another region.name and region.address",
             taken.name, taken.address
         )));
     }

@@ -5,7 +5,7 @@ use holdfast_jobs::Claim;
 use holdfast_meta::{NameOf, check_name};
 use holdfast_node_api::coordinator::CollectionName;
 use holdfast_proto::backup::{BackupReport, BackupScope, RestoreAt, RestoreDropped};
-use holdfast_types::{Code, Failure, Timestamp};
+use holdfast_types::{Code, Failure, Timestamp, counted};
 
 use super::{
     restore::{Destination, Naming, settle_ttl},
@@ -228,7 +228,10 @@ impl RestoreService {
                 .await
                 .map_err(|failure| match report.restored.len() {
                     0 => failure,
-                    done => failure.within(format_args!("after {done} collections were restored")),
+                    done => failure.within(format_args!(
+                        "after restoring {}",
+                        counted(done, "collection")
+                    )),
                 })?;
             self.inherit_snapshots(source.meta.id, id, claim, &mut report)
                 .await?;

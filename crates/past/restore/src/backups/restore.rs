@@ -20,7 +20,8 @@ use holdfast_proto::backup::{
 };
 use holdfast_storage::space::SpaceReservation;
 use holdfast_types::{
-    ChannelId, Code, CollectionId, Failure, Lsn, Timestamp, backup::Logins, limits::MAX_NAME_LENGTH,
+    ChannelId, Code, CollectionId, Failure, Lsn, Timestamp, backup::Logins, counted,
+    limits::MAX_NAME_LENGTH,
 };
 
 use super::{
@@ -229,7 +230,10 @@ impl RestoreService {
             let published = self.publish(selected, meta, &mut report).await;
             published.map_err(|failure| match report.restored.len() {
                 0 => failure,
-                done => failure.within(format_args!("after {done} collections were restored")),
+                done => failure.within(format_args!(
+                    "after restoring {}",
+                    counted(done, "collection")
+                )),
             })?;
             self.inherit_snapshots(source, id, claim, &mut report)
                 .await?;
@@ -314,12 +318,12 @@ impl RestoreService {
     pub async fn remove_remains(&self) {
         let _one_at_a_time = self.restore_lock.lock().await;
         let unfinished = self.give_up_unfinished().await;
-        let trials = if self.maintains_first_group() {
-            self.drop_trials().await
+        let test_restores = if self.maintains_first_group() {
+            self.drop_test_database().await
         } else {
             Ok(())
         };
-        if let Err(error) = unfinished.and(trials) {
+        if let Err(error) = unfinished.and(test_restores) {
             tracing::warn!(%error, "the data of an unfinished restore could not be removed yet; the next restore tries again");
         }
     }

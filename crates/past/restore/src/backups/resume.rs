@@ -15,7 +15,7 @@ use holdfast_jobs::Claim;
 use holdfast_meta::CollectionMeta;
 use holdfast_node_api::coordinator::CollectionName;
 use holdfast_proto::backup::{BackupName, BackupReport, RestoredCollection};
-use holdfast_types::{CollectionId, Failure, Timestamp};
+use holdfast_types::{CollectionId, Failure, Timestamp, counted};
 
 use super::restore::{Selected, name_of_state};
 use crate::RestoreService;
@@ -112,8 +112,8 @@ impl RestoreService {
         }
         if !report.restored.is_empty() {
             report.notes.push(format!(
-                "{} collections were restored before an interruption; what that did to their aliases is not in this report",
-                report.restored.len()
+                "the job had restored {} before an interruption; what that did to aliases is not in this report",
+                counted(report.restored.len(), "collection")
             ));
         }
         Ok(left)

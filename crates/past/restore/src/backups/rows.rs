@@ -36,7 +36,7 @@ use holdfast_scan::{Query, in_namespace, open_any_size};
 use holdfast_segment::{QuerySpec, Rows, SealedSegment};
 use holdfast_types::{
     Code, Coded, CollectionId, CollectionSchema, Failure, Namespace, PartitionId, Pk, PkList,
-    Timestamp, Zone, columns,
+    Timestamp, Zone, columns, counted,
 };
 
 use self::fields::FieldMap;
@@ -438,7 +438,8 @@ impl RowRestore<'_> {
         match self.counts.deleted + self.counts.changed + self.counts.added.unwrap_or(0) {
             written if written == 0 || self.is_dry_run => failure,
             written => failure.within(format_args!(
-                "after {written} rows were restored (run it again for the others)"
+                "after restoring {} (run it again for the others)",
+                counted(written, "row")
             )),
         }
     }

@@ -1,4 +1,4 @@
-//! The loop that starts the jobs of schedules: backups, trials, deletions of what has expired, and
+//! The loop that starts the jobs of schedules: backups, test restores, deletions of what has expired, and
 //! transitions to a cheaper storage class.
 //!
 //! Schedules run ordinary jobs. A schedule's status names each job until its outcome is recorded,
@@ -126,8 +126,8 @@ impl RestoreService {
             }));
             jobs.push(self.job_of(&mut status.backup, task, now_ms).await?);
         }
-        let next_trial = schedule.next_trial(&status, now_ms);
-        if status.trial.job.is_none() && next_trial.is_some_and(|at| at <= now_ms) {
+        let next_test_restore = schedule.next_test_restore(&status, now_ms);
+        if status.trial.job.is_none() && next_test_restore.is_some_and(|at| at <= now_ms) {
             let task = work_of(BackupTask::VerifyByRestore(schedule.backup_at(newest_ms)));
             jobs.push(self.job_of(&mut status.trial, task, now_ms).await?);
         }
@@ -190,7 +190,8 @@ impl RestoreService {
         schedule: &Schedule,
         step: &mut ScheduleStep,
     ) -> Result<Option<bool>, Failure> {
-        let (catalog, Some(id)) = (&self.parts.catalog, step.job) else {
+        let catalog = &self.parts.catalog;
+        let Some(id) = step.job else {
             return Ok(None);
         };
         let problem = match catalog.job(id).await? {

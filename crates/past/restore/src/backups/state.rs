@@ -17,7 +17,7 @@ use holdfast_storage::mirror::Position;
 use holdfast_storage::{Manifest, decode_manifest, gc::Pin};
 use holdfast_types::{Code, CollectionId, Failure, Timestamp, backup::Logins};
 
-use super::{partial::leave_out, trial::is_trial};
+use super::{partial::leave_out, test_restore::is_test_database};
 use crate::{RestoreService, STORE_WAIT};
 
 /// Number of collections that are exported concurrently.
@@ -311,7 +311,9 @@ pub(crate) fn select(
     scopes: &[BackupScope],
 ) -> Result<Selection, Failure> {
     if scopes.is_empty() {
-        let databases = snapshot.databases().filter(|database| !is_trial(database));
+        let databases = snapshot
+            .databases()
+            .filter(|database| !is_test_database(database));
         let databases: Vec<_> = databases.cloned().collect();
         let mut collections: Vec<_> = snapshot.collections().cloned().collect();
         collections.retain(|meta| databases.iter().any(|found| found.id == meta.database));

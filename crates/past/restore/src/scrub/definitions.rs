@@ -61,10 +61,8 @@ impl Pass<'_> {
     }
 
     pub(super) async fn scrub_own_backups(&self) -> Result<(), Failure> {
-        let (repairs, Some(place)) = (
-            self.request.repairs,
-            self.service.own_backups.used_place().await?,
-        ) else {
+        let repairs = self.request.repairs;
+        let Some(place) = self.service.own_backups.used_place().await? else {
             return Ok(());
         };
         for (name, problem) in place.compare_with_copies(repairs).await? {

@@ -20,7 +20,8 @@ impl RestoreService {
         &self,
         snapshot: &CatalogSnapshot,
     ) -> Result<Timestamp, LoadError> {
-        let (history, Some(topology)) = (&self.window.history, snapshot.topology()) else {
+        let history = &self.window.history;
+        let Some(topology) = snapshot.topology() else {
             return Ok(Timestamp::ZERO);
         };
         let now = self.wall_clock().max(snapshot.last_change().next());

@@ -218,7 +218,7 @@ impl RestoreService {
 
 fn damaged_history(problem: impl std::fmt::Display) -> Failure {
     let problem = format!(
-        "the history has a hole, so {problem}; copy the object back, choose another time, or restore a backup"
+        "the history is incomplete, so {problem}; copy the object back, choose another time, or restore a backup"
     );
     Failure::new(Code::Corrupt, problem)
 }

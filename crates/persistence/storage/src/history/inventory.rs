@@ -181,7 +181,7 @@ impl History {
             DamagedEntry {
                 name: entry.name(timeline.number),
                 subject,
-                problem: format!("the history of {of} has a hole at {at}: {error}"),
+                problem: format!("the history of {of} is incomplete at {at}: {error}"),
             }
         });
         Ok(damaged_entries.collect())

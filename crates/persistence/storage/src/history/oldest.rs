@@ -79,7 +79,8 @@ impl History {
 
     /// Copies the object `from` to `to` if it is intact, and returns whether it was.
     async fn duplicate(&self, from: &str, to: &str) -> Result<bool, LoadError> {
-        let (store, Some(bytes)) = (self.manifests.store(), self.intact(from).await?) else {
+        let store = self.manifests.store();
+        let Some(bytes) = self.intact(from).await? else {
             return Ok(false);
         };
         store.put_named(to, bytes).await?;

@@ -131,7 +131,8 @@ impl History {
         loop {
             let stored = meta.get(COMPLETE).await?;
             let known = stored.as_ref().map(|it| decode(&it.value)).transpose()?;
-            let (new, txn) = (change(known), Txn::new());
+            let new = change(known);
+            let txn = Txn::new();
             let txn = match new {
                 _ if new == known => return Ok(new),
                 Some(ts) => txn.put(COMPLETE, encode(ts)),

@@ -48,7 +48,7 @@ async fn more_than_one_transaction_takes_is_restored() {
     access.restore(many()).await.unwrap();
     let export = Export::decode(&access.export().await.unwrap().encode()).unwrap();
     assert_eq!((export.counts().users, export.counts().roles), (200, 3));
-    assert!(export.restores_on_trial().await.unwrap());
+    assert!(export.passes_test_restore().await.unwrap());
 }
 
 #[tokio::test]
@@ -67,7 +67,7 @@ async fn what_a_server_lacks_comes_back_and_what_it_has_stays() {
     old.create_key("bob", "", 9, 1).await.unwrap();
     let key = old.create_key(ROOT, "", 9, 1).await.unwrap().id;
     let export = old.export().await.unwrap();
-    assert!(export.restores_on_trial().await.unwrap());
+    assert!(export.passes_test_restore().await.unwrap());
 
     let new = fresh().await;
     let other = HASH.replace("t=1", "t=2");

@@ -90,8 +90,7 @@ impl Feed {
         if within(ANSWER_MAX, "a stream-node", asking).await?.revision <= revision {
             return Ok(());
         }
-        let problem =
-            "the standby lacks a definition, which the primary can't read from its metadata store";
+        let problem = "the standby site lacks a definition, which the primary can't read from its metadata store";
         Err(Failure::new(Code::Unavailable, problem))
     }
 }

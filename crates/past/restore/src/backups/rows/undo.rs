@@ -17,7 +17,9 @@ use holdfast_node_api::coordinator::CollectionName;
 use holdfast_proto::backup::{BackupReport, RestoredRows, UndoDelete};
 use holdfast_runtime::CpuPool;
 use holdfast_segment::{QuerySpec, Rows};
-use holdfast_types::{ChannelId, Code, Failure, Namespace, PartitionId, Pk, Timestamp, columns};
+use holdfast_types::{
+    ChannelId, Code, Failure, Namespace, PartitionId, Pk, Timestamp, columns, counted,
+};
 
 use super::{FieldMap, PAGE_ROWS, Throttle, encode, keys_of, partition_left_out};
 use crate::{RestoreService, window::DeletedKeys};
@@ -110,7 +112,8 @@ impl RestoreService {
             restored.map_err(|failure| match undo.counts.deleted {
                 rows if rows == 0 || undo.is_dry_run => failure,
                 rows => failure.within(format_args!(
-                    "after {rows} rows were restored (run it again for the others)"
+                    "after restoring {} (run it again for the others)",
+                    counted(rows, "row")
                 )),
             })?;
         }

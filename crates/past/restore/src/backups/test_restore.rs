@@ -35,7 +35,7 @@ fn mark() -> (String, String) {
 }
 
 /// Whether this is the database of test restores.
-pub(super) fn is_trial(database: &DatabaseMeta) -> bool {
+pub(super) fn is_test_database(database: &DatabaseMeta) -> bool {
     database.name == DATABASE && database.properties.contains(&mark())
 }
 
@@ -53,7 +53,7 @@ impl RestoreService {
         }
         let _one_at_a_time = claim.lock(&self.restore_lock).await;
         self.give_up_unfinished().await?;
-        self.drop_trials().await?;
+        self.drop_test_database().await?;
         let location = self.open_location(&name.location).await?;
         let backup = location.read(&name.name).await?;
         let hold = self.hold_backup(&location, &backup, claim).await;
@@ -61,7 +61,7 @@ impl RestoreService {
         if let Some(hold) = hold {
             hold.release().await;
         }
-        self.drop_trials().await?;
+        self.drop_test_database().await?;
         report.damage = tried?;
         report.damage.extend(try_users(&backup).await);
         // A backup in the server's own store is restored only with the keyrings of the catalog.
@@ -86,11 +86,11 @@ impl RestoreService {
     }
 
     /// Drops the collections that a test restore has left behind.
-    pub(super) async fn drop_trials(&self) -> Result<(), Failure> {
+    pub(super) async fn drop_test_database(&self) -> Result<(), Failure> {
         let snapshot = self.parts.catalog.snapshot();
         if !snapshot
             .database(DATABASE)
-            .is_ok_and(|found| is_trial(found))
+            .is_ok_and(|found| is_test_database(found))
         {
             return Ok(());
         }
@@ -103,7 +103,7 @@ impl RestoreService {
         for meta in catalog.snapshot().collections_of(DATABASE)? {
             catalog.drop_aliases(DATABASE, meta.id).await?;
             self.coordinator()?
-                .drop_collection(&in_trial(&meta.name))
+                .drop_collection(&in_test_database(&meta.name))
                 .await?;
         }
         Ok(())
@@ -120,16 +120,16 @@ impl RestoreService {
         let mut differences = Vec::new();
         let mut created = None;
         let mut all = Vec::from_iter(&backup.collections);
-        all.sort_by_cached_key(|it| trial_properties(backup, it));
+        all.sort_by_cached_key(|it| test_database_properties(backup, it));
         for collection in all {
             let tried = Box::pin(async {
                 location
                     .check_keys(backup, collection, self.parts.store.keys())
                     .await?;
                 let _space = self.reserve_space_for(location, collection.bytes).await?;
-                let wanted = trial_properties(backup, collection);
+                let wanted = test_database_properties(backup, collection);
                 if created.as_ref() != Some(&wanted) {
-                    self.drop_trials().await?;
+                    self.drop_test_database().await?;
                     let properties = catalog.properties_for_restore(DATABASE, &wanted).await?;
                     catalog
                         .create_database(DATABASE, properties, self.hlc.next())
@@ -174,7 +174,7 @@ impl RestoreService {
         for (collection, load) in [(&empty, None), (collection, Some(LoadSpec::whole(1)))] {
             let selected = Selected {
                 collection,
-                to: in_trial(name),
+                to: in_test_database(name),
             };
             let restored = self.copy_collection(location, backup, &selected, &points, progress);
             let (mut meta, _) = restored.await?;
@@ -193,7 +193,7 @@ impl RestoreService {
             self.publish(selected, meta, &mut report).await?;
         }
         progress.enter("comparing rows");
-        let meta = self.resolve(&in_trial(name))?;
+        let meta = self.resolve(&in_test_database(name))?;
         if let Some(alias) = self.wrong_alias(&collection.meta, &meta) {
             return Ok(Some(format!("its alias {alias} was not restored")));
         }
@@ -235,7 +235,7 @@ async fn try_users(backup: &Backup) -> Option<String> {
         Ok(users) => users?,
         Err(damaged) => return Some(damaged.message),
     };
-    match users.restores_on_trial().await {
+    match users.passes_test_restore().await {
         Ok(true) => None,
         Ok(false) => Some("the restored users and roles are not those in the backup".to_owned()),
         Err(failure) => Some(format!("users and roles: {failure}")),
@@ -244,7 +244,10 @@ async fn try_users(backup: &Backup) -> Option<String> {
 
 /// The properties of the database in which a collection is tried, so that its rows stay under their
 /// own root keys.
-fn trial_properties(backup: &Backup, collection: &BackedUpCollection) -> Vec<(String, String)> {
+fn test_database_properties(
+    backup: &Backup,
+    collection: &BackedUpCollection,
+) -> Vec<(String, String)> {
     let database = backup.database(collection.meta.database);
     let properties = database.into_iter().flat_map(|it| &it.properties);
     properties
@@ -254,7 +257,7 @@ fn trial_properties(backup: &Backup, collection: &BackedUpCollection) -> Vec<(St
         .collect()
 }
 
-fn in_trial(name: &str) -> CollectionName {
+fn in_test_database(name: &str) -> CollectionName {
     CollectionName {
         database: DATABASE.to_owned(),
         collection: name.to_owned(),
