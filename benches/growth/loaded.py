@@ -121,6 +121,7 @@ class Folder:
                 "stream_node__archive": "false",
                 "coordinator__segment_bytes": f"{segment_mib}MiB",
                 "coordinator__large_segment_bytes": "0",
+                "coordinator__undivided_segments_max": "16",
                 "coordinator__index_rows_min": "128",
             }
         self._settings |= options.settings

@@ -34,8 +34,8 @@ def column(options: argparse.Namespace, rows: int, shards: int) -> dict[str, str
     segments = math.ceil(rows * ROW_BYTES / segment_bytes)
     stored = rows * (ROW_BYTES + INDEX_BYTES)
     nodes = math.ceil(max(rows * INDEX_BYTES / NODE_INDEX_BYTES, stored / NODE_DISK_BYTES))
-    # Each shard is divided by itself, and each node chooses among its own segments.
-    visited = shards * nodes * visits(options.small, segments / (shards * nodes))
+    # Each shard is divided by itself.
+    visited = shards * visits(options.small, segments / shards)
     measured = options.defaults[-1]
     measured_bytes = measured["rows"] * (4 * measured["dim"] + 20) / measured["segments"]
     # The cost of a visit is taken to grow with the square root of the size, and to be no less for a smaller segment.

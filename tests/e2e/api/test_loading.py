@@ -2,6 +2,7 @@
 
 from pymilvus import DataType
 from pymilvus.grpc_gen import milvus_pb2
+from rest_client import rest as rest
 from server import wait_until
 from simple_collection import simple_rows
 
@@ -44,6 +45,19 @@ def test_a_collection_without_warmup_is_opened_by_a_read_or_by_prewarm(client, s
         ({"namespace": "a"}, "has no namespaces"),
     ):
         assert reason in stub.Prewarm(milvus_pb2.PrewarmRequest(collection_name=simple, **fields)).status.reason
+
+
+def test_rest_prewarms_a_collection(simple, rest):
+    task = rest("collections/prewarm", collectionName=simple, loadFields=["id", "vector"], ttlSeconds=60)
+    done = {"state": "PrewarmTaskStateCompleted", "progress": 100, "reason": ""}
+    wait_until("the prewarm is complete", lambda: rest("collections/get_prewarm_state", **task) == done)
+    assert "no such prewarm task" in rest.refused("collections/get_prewarm_state", taskId="1-1")[1]
+    for fields, reason in (
+        ({"ttlSeconds": -1}, "ttl_seconds"),
+        ({"loadFields": ["nowhere"]}, "nowhere"),
+        ({"namespace": "a"}, "has no namespaces"),
+    ):
+        assert reason in rest.refused("collections/prewarm", collectionName=simple, **fields)[1]
 
 
 def test_a_refresh_keeps_the_loaded_partitions_and_fields(client, simple):

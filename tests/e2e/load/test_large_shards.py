@@ -1,52 +1,17 @@
 """A read of a large shard visits only the segments that concern it."""
 
+import re
 import shutil
 
 import numpy as np
 import pytest
-from pymilvus import DataType, MilvusClient
+from large_shard import CENTRES, ENV, FLUSHED, FLUSHES, MERGES, RANDOM, ROWS, VECTORS, create, exact, flush, stub
+from pymilvus import MilvusClient
 from pymilvus.grpc_gen import milvus_pb2
 from s3 import S3
 from server import wait_until
 
 pytestmark = pytest.mark.process
-
-DIM, FLUSHED, FLUSHES, SUBJECTS = 64, 200, 40, 100
-ROWS = FLUSHED * FLUSHES
-RANDOM = np.random.default_rng(5)
-CENTRES = RANDOM.standard_normal((SUBJECTS, DIM), dtype=np.float32)
-VECTORS = CENTRES[np.arange(ROWS) % SUBJECTS] + RANDOM.standard_normal((ROWS, DIM), dtype=np.float32)
-#: Each flush is about one full segment.
-ENV = {
-    "HOLDFAST_COORDINATOR__SEGMENT_BYTES": "64KiB",
-    "HOLDFAST_COORDINATOR__LARGE_SEGMENT_BYTES": "0",
-    "HOLDFAST_COORDINATOR__INDEX_ROWS_MIN": "150",
-    "HOLDFAST_COORDINATOR__SCHEDULING_INTERVAL": "100ms",
-}
-MERGES = "collection.autocompaction.enabled"
-
-
-def create(client, **options):
-    schema = client.create_schema(**options)
-    schema.add_field("id", DataType.INT64, is_primary=True)
-    schema.add_field("v", DataType.FLOAT_VECTOR, dim=DIM, nullable=True)
-    index = client.prepare_index_params()
-    index.add_index("v", index_type="IVF_RABITQ", metric_type="L2")
-    client.create_collection(
-        "c", schema=schema, index_params=index, consistency_level="Strong", properties={MERGES: "false"}
-    )
-
-
-def stub(client):
-    return client._get_connection()._stub
-
-
-def flush(client):
-    assert not stub(client).Flush(milvus_pb2.FlushRequest(collection_names=["c"])).status.code
-
-
-def exact(query, ids, limit=10):
-    return ids[np.argsort(((VECTORS[ids] - query) ** 2).sum(1))[:limit]].tolist()
 
 
 def visited(server, search):
@@ -91,6 +56,8 @@ def test_a_search_visits_the_near_segments_and_an_exact_one_all(start_server):
         found, visits = search(**params)
         assert found == [exact(query, live) for query in queries]
         assert visits >= 0.8 * FLUSHES
+    pages = client.search_iterator("c", queries[:1], batch_size=10, search_params={"params": {"recall": 0.5}})
+    assert visited(server, pages.next)[1] >= 0.8 * FLUSHES
     assert client.query("c", output_fields=["count(*)"])[0]["count(*)"] == len(live) + 1
     assert [row["id"] for row in client.get("c", [-1, 0, 1, ROWS - 1, ROWS])] == [-1, 1, ROWS - 1]
 
@@ -156,3 +123,28 @@ def test_a_namespace_ends_up_in_one_segment_and_is_fetched_alone(bucket, start_s
         before = fetched()
         assert list(search(name, recall=1).ids) == exact(CENTRES[0], rows[name])
         assert fetched() == before
+
+
+def test_live_recall_leaves_out_the_exact_answers_of_small_namespaces(start_server):
+    server = start_server(env=ENV | {"HOLDFAST_COORDINATOR__SEGMENT_BYTES": "4MiB"})
+    client = MilvusClient(server.uri)
+    create(client, enable_namespace=True)
+    for name, count in [("large", 5_000), ("small", 20)]:
+        client.insert("c", [{"id": i, "v": VECTORS[i]} for i in range(count)], namespace=name)
+        flush(client)
+
+    def search(name, queries, **params):
+        same = np.tile(CENTRES[:50].mean(0), (queries, 1))
+        return client.search("c", same, namespace=name, search_params={"params": {"nprobe": 1} | params})
+
+    def true_recall():
+        return search("large", 1, enable_recall_calculation=True).recalls[0]
+
+    def measured():
+        search("large", 32)
+        return re.search(r"^holdfast_collection_recall{.*} (\S+)$", server.get("/metrics")[1], re.MULTILINE)
+
+    search("small", 300)
+    wait_until("the large namespace uses its index", lambda: true_recall() < 1)
+    wait_until("the recall is measured", measured)
+    assert float(measured()[1]) == pytest.approx(true_recall())

@@ -17,9 +17,11 @@ use crate::read::HitLists;
 
 /// A search with this recall target or a higher one visits all segments.
 const RECALL_OF_ALL: f32 = 0.995;
-/// The share of the permitted misses that may be in segments which are not visited. The rest is left
-/// to the indexes of the visited ones.
+/// The share of the permitted misses that may be in segments which are not visited.
 const SKIPPED_SHARE: f32 = 0.8;
+/// The share of the permitted misses that sets the indexes' target in a search without a filter. It is
+/// more than [`SKIPPED_SHARE`] leaves, because both parts of such a search miss less than they may.
+const INDEX_SHARE_UNFILTERED: f32 = 0.5;
 /// Fewer hits than this say too little about where the hits are.
 const HITS_MIN: usize = 10;
 
@@ -146,10 +148,15 @@ fn alone(spec: &SearchSpec, query: &QueryVector) -> SearchSpec {
 fn within_segments(spec: &SearchSpec) -> SearchSpec {
     let mut within = spec.clone();
     within.top_k = spec.top_k.max(HITS_MIN);
+    let share = if spec.filter.is_some() {
+        1.0 - SKIPPED_SHARE
+    } else {
+        INDEX_SHARE_UNFILTERED
+    };
     within.params.recall = spec
         .params
         .recall
-        .map(|recall| recall + SKIPPED_SHARE * (1.0 - recall));
+        .map(|recall| 1.0 - share * (1.0 - recall));
     within
 }
 

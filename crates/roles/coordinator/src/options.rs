@@ -23,6 +23,9 @@ pub struct Options {
     /// of 5 GiB or a quarter of `store.cache_bytes_max` at most. With a clustering key, this much
     /// is divided by it at a time. With 0, full segments stay.
     pub large_segment_bytes: u64,
+    /// The rows of a shard's partition are divided by vector once they would fill more than this
+    /// many large segments. With few segments, division makes searches slower.
+    pub undivided_segments_max: u32,
     /// Minimum number of small segments that are merged together, unless fewer fill a segment. At
     /// least 2.
     pub small_segments_min: usize,
@@ -87,6 +90,7 @@ impl Default for Options {
             segment_bytes: 512 << 20,
             forced_segment_bytes: 4 << 30,
             large_segment_bytes: 4 << 30,
+            undivided_segments_max: 64,
             small_segments_min: 4,
             dead_fraction_max: 0.2,
             dead_rows_retention: Duration::from_secs(600),

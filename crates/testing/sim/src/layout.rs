@@ -140,6 +140,7 @@ const CLUSTER_CHOICES: &[(&str, &[&str])] = &[
 const TINY_SEGMENTS: &[(&str, &str)] = &[
     ("coordinator.segment_bytes", "16KiB"),
     ("coordinator.large_segment_bytes", "0"),
+    ("coordinator.undivided_segments_max", "16"),
     ("coordinator.index_rows_min", "2"),
     ("coordinator.scheduling_interval", "500ms"),
 ];

@@ -28,9 +28,6 @@ use crate::Options;
 
 /// The number of full segments that a sector holds, and that one merge reads.
 const CAPACITY: f64 = 8.0;
-/// Rows are divided by vector once they would fill more than this many of the largest segments.
-/// Searches would still visit most of fewer.
-const DIVIDED_SEGMENTS_MIN: f64 = 16.0;
 /// A cluster keeps rows from its children until they are this fraction of what the children have.
 const KEPT_SHARE: f64 = 0.25;
 /// A namespace gets its own segments when it has this fraction of a full one.
@@ -181,7 +178,8 @@ impl Planner<'_> {
             .iter()
             .map(|entry| self.size_among_large(entry, 1.0))
             .sum();
-        size > DIVIDED_SEGMENTS_MIN || segments.iter().any(|entry| is_placed(entry, self.limits))
+        size > f64::from(self.options.undivided_segments_max)
+            || segments.iter().any(|entry| is_placed(entry, self.limits))
     }
 
     /// The size of a segment in units of this `part` of a large segment, or of a full one if that is more.

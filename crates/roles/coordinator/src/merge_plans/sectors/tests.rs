@@ -76,18 +76,18 @@ fn settle(manifest: &mut Manifest, recent: Timestamp) -> u64 {
 
 #[test]
 fn a_shard_of_few_segments_is_not_divided() {
-    assert_eq!(plan(&loaded(16), Timestamp::MAX, &[]), []);
-    assert_eq!(plan(&loaded(17), Timestamp::MAX, &[]).len(), 1);
+    assert_eq!(plan(&loaded(64), Timestamp::MAX, &[]), []);
+    assert_eq!(plan(&loaded(65), Timestamp::MAX, &[]).len(), 1);
 }
 
 #[test]
 fn only_one_merge_chooses_the_children_of_a_sector() {
-    assert_eq!(plan(&loaded(40), Timestamp::MAX, &[SegmentId(0)]), []);
+    assert_eq!(plan(&loaded(80), Timestamp::MAX, &[SegmentId(0)]), []);
 }
 
 #[test]
 fn a_loaded_row_is_rewritten_once_for_each_level_and_once_in_its_leaf() {
-    for (segments, depth) in [(35, 1), (384, 2)] {
+    for (segments, depth) in [(67, 1), (384, 2)] {
         let mut manifest = loaded(segments);
         let rows = segments as u64 * FULL_ROWS;
         let during_load = settle(&mut manifest, Timestamp::ZERO);
@@ -115,7 +115,7 @@ fn a_cluster_keeps_rows_that_are_few_beside_those_of_its_children() {
 
 #[test]
 fn a_few_new_rows_do_not_rewrite_the_leaves() {
-    let mut manifest = loaded(64);
+    let mut manifest = loaded(80);
     settle(&mut manifest, Timestamp::MAX);
     manifest.segments.push(entry(10_000, FULL_ROWS / 2));
     assert_eq!(settle(&mut manifest, Timestamp::MAX), 0);
