@@ -271,6 +271,25 @@ def test_an_archive_file_of_another_server_is_reported(start_server):
     assert "it was written by another server" in json.dumps(findings)
 
 
+@pytest.mark.parametrize("pattern", ["*." + "[0-9a-f]" * 16, "*.complete"], ids=["changes", "complete"])
+def test_schemas_of_another_server_are_reported_and_not_bootstrapped(start_server, tmp_path, pattern):
+    other, server = start_server(name="other", env=ON_COMMAND), start_server(env=ON_COMMAND)
+    with closing(MilvusClient(other.uri)) as client:
+        client.create_database("foreign")
+    other.restart()
+    foreign = max(other.data_dir.glob(f"objects/catalog/*/{pattern}"))
+    shutil.copy(foreign, server.data_dir / foreign.relative_to(other.data_dir))
+    code, findings = scrub(server)
+    assert code == 1
+    assert "it was written by another server" in json.dumps(findings)
+
+    server.stop()
+    done = run_holdfast("bootstrap", "--from", str(server.data_dir / "objects"), "--data-dir", str(tmp_path / "new"))
+    assert done.returncode == 1
+    assert "it was written by another server" in done.stderr
+    assert foreign.name in done.stderr
+
+
 def test_the_command_repairs_the_second_bucket_when_no_passes_run(start_server, tmp_path):
     second = tmp_path / "second"
     no_passes = {"HOLDFAST_SCRUB__INTERVAL": "0s", "HOLDFAST_SCRUB__QUICK_INTERVAL": "0s"}

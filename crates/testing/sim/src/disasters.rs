@@ -19,6 +19,7 @@
 //! | `survey`               | the role of each site                                            |
 //! | `regions`              | switchovers, homes, and replacing a site                         |
 //! | `failovers`, `salvage` | the faults of whole sites; what they may lose, and its return    |
+//! | `salvage_report`       | which problems a salvage may report, and what they excuse        |
 //! | `scenarios`            | scripts for the faults that seeds have found                     |
 //! | `salvage_scenarios`    | those about salvages                                             |
 //! | `partners`             | those about a partner that is removed or replaced                |
@@ -40,6 +41,7 @@ mod regions;
 mod repeats;
 mod restores;
 mod salvage;
+mod salvage_report;
 mod salvage_scenarios;
 mod scenarios;
 mod snapshots;
@@ -64,6 +66,7 @@ use tokio::{
 use crate::{
     Client, Context, Done, Encryption, Invariant, Operation, Output,
     model::{Contents, Spec, Table},
+    outages::RECOVERY_TIME,
     rows,
 };
 
@@ -107,8 +110,6 @@ pub(crate) const EXCUSED: &[(&str, &str)] = &[
     ),
 ];
 
-/// How long after a fault a command may still fail.
-const RECOVERY_TIME: Duration = Duration::from_secs(12);
 /// How long the operator waits for what must happen in the end.
 const PATIENCE: Duration = Duration::from_secs(90);
 
@@ -259,7 +260,22 @@ impl Context {
         Ok(table)
     }
 
-    /// Whether no fault explains the failure of something that began at this time.
+    /// Whether no fault excuses the refusal of a call that began at this time, at any site.
+    fn must_serve_since(&self, began: Duration) -> bool {
+        self.disasters.is_settled.get() || !self.history.outages.excuse(began, None)
+    }
+
+    /// Like `must_serve_since`, for a call to the primary. An asynchronous primary without a witness
+    /// needs no other site.
+    fn must_primary_serve_since(&self, began: Duration) -> bool {
+        let is_independent = self.layout.settings.text("region.synchronous") == "off"
+            && !self.layout.witness
+            && !self.has_homes();
+        let only = is_independent.then(|| self.primary());
+        self.disasters.is_settled.get() || !self.history.outages.excuse(began, only)
+    }
+
+    /// Whether all parts have been healthy since this time. What reads or compares all copies needs that.
     fn is_undisturbed_since(&self, began: Duration) -> bool {
         self.disasters.is_settled.get()
             || self

@@ -10,7 +10,10 @@ use std::{
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use crate::{Kind, Operation, now};
+use crate::{
+    Kind, Operation, now,
+    outages::{Outages, Part, RECOVERY_TIME},
+};
 
 /// What must hold. docs/internals/simulation.md explains each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,6 +69,7 @@ pub struct History {
     running: RefCell<Vec<&'static Operation>>,
     last_fault: Cell<Option<Duration>>,
     faults: Cell<u64>,
+    pub(crate) outages: Outages,
     violated: Notify,
     pub(crate) echo: Cell<bool>,
 }
@@ -137,7 +141,7 @@ impl History {
             running.remove(at);
         }
         if operation.kind == Kind::Fault {
-            self.disturb();
+            self.last_fault.set(Some(now()));
         }
         if got_through {
             self.count(operation.name);
@@ -155,6 +159,16 @@ impl History {
 
     /// Records that the system is not healthy at this moment.
     pub fn disturb(&self) {
+        self.disturb_part(None);
+    }
+
+    /// Like [`Self::disturb`], for one part if that is known.
+    pub(crate) fn disturb_part(&self, part: Option<Part>) {
+        let outage = self.outages.begin();
+        if let Some(part) = part {
+            self.outages.add_part(outage, part);
+        }
+        self.outages.end_within(outage, RECOVERY_TIME);
         self.last_fault.set(Some(now()));
     }
 

@@ -9,6 +9,7 @@
 //! | `operation`, `operations`        | the table of steps; those of applications, and faults   |
 //! | `disasters`                      | the steps of operators: recovery and regions            |
 //! | [`model`], `history`             | what may be seen, and what has happened                 |
+//! | `outages`                        | which faults excuse a refusal                           |
 //! | [`run`], `liveness`, `scenario`  | one run, its last checks, and scripts in place of plans |
 //! | [`sweep`], [`coverage`]          | many runs, and what they have reached                   |
 #![expect(
@@ -35,6 +36,7 @@ mod liveness;
 pub mod model;
 mod node;
 mod operations;
+mod outages;
 mod plan;
 mod program;
 pub mod rows;

@@ -16,7 +16,7 @@ pub use registers::{Contents, Item, LossId, Outcome, Value, View, WriteId};
 
 use crate::{
     now,
-    rows::{NAMESPACES, Row, namespace_of},
+    rows::{NAMESPACES, Row, field_name, namespace_of, partition_name},
 };
 
 /// The scope of the definitions that belong to no collection.
@@ -102,6 +102,15 @@ impl TableState {
         self.names.borrow().last().cloned().unwrap_or_default()
     }
 
+    /// All names that the collection may have, each as `database.name`.
+    pub(crate) fn qualified_names(&self) -> Vec<String> {
+        let names = self.names.borrow();
+        names
+            .iter()
+            .map(|name| format!("{}.{name}", self.database))
+            .collect()
+    }
+
     /// Marks the collection as existing: operations use it from here on, and it must be there at
     /// the end.
     pub fn publish(&self) {
@@ -124,8 +133,8 @@ pub struct Model {
     tables: RefCell<Vec<Table>>,
     /// The added fields that the rows of each serial number have a value for.
     fields: RefCell<BTreeMap<i64, Vec<i64>>>,
-    /// The added fields whose drop was sent.
-    dropped: RefCell<BTreeSet<i64>>,
+    /// The names of the fields, partitions and collections whose drop was sent.
+    dropped: RefCell<BTreeSet<String>>,
     /// The dropped fields for which a salvage has reported rows without a value.
     emptied: RefCell<BTreeSet<i64>>,
     is_salvaging: Cell<bool>,
@@ -219,12 +228,24 @@ impl Model {
         let mut registers = self.registers.borrow_mut();
         let write = registers.begin((self.clock)());
         for (item, value) in changes {
-            if let (Item::Field(number), None) = (&item, value) {
-                self.dropped.borrow_mut().insert(*number);
+            match (&item, value) {
+                (Item::Field(number), None) => self.note_drop(field_name(*number)),
+                (Item::Partition(number), None) => self.note_drop(partition_name(*number)),
+                _ => {}
             }
             registers.set(write, scope(table), item, value);
         }
         write
+    }
+
+    /// Records that the drop of a field, a partition or a `database.collection` is sent.
+    pub(crate) fn note_drop(&self, name: String) {
+        self.dropped.borrow_mut().insert(name);
+    }
+
+    /// Whether [`Self::note_drop`] was called with this name.
+    pub(crate) fn may_be_dropped(&self, name: &str) -> bool {
+        self.dropped.borrow().contains(name)
     }
 
     /// Announces a write of whole rows with this serial number, or their deletion if `serial` is
@@ -308,7 +329,7 @@ impl Model {
         self.registers.borrow_mut().permit_repeats();
     }
 
-    /// Lets rows lack the values of dropped fields, because the drop may be lost.
+    /// Lets salvaged rows lack the values of dropped fields, because the drop may be lost.
     pub fn begin_salvage(&self) {
         self.is_salvaging.set(true);
     }
@@ -317,8 +338,10 @@ impl Model {
     /// values the salvage has reported.
     pub fn end_salvage(&self, is_reported: impl Fn(i64) -> bool) {
         self.is_salvaging.set(false);
-        let dropped = self.dropped.borrow();
-        let reported = dropped.iter().filter(|field| is_reported(**field));
+        let written: BTreeSet<i64> = self.fields.borrow().values().flatten().copied().collect();
+        let reported = written
+            .into_iter()
+            .filter(|field| self.may_be_dropped(&field_name(*field)) && is_reported(*field));
         self.emptied.borrow_mut().extend(reported);
     }
 
@@ -384,7 +407,7 @@ impl Model {
         let named = |text| format!("{table}: {text}");
         let mut found = BTreeMap::new();
         for row in rows {
-            self.check_fields(row).map_err(named)?;
+            self.check_fields(table, row).map_err(named)?;
             if found.insert(row.key, Some(row)).is_some() || !is_asked(row.key) {
                 return Err(named(format!(
                     "{row:?} is there twice, or was not asked for"
@@ -498,7 +521,7 @@ impl Model {
         written.any(|field| !row.added.contains_key(field) && may_exist(*field))
     }
 
-    fn check_fields(&self, row: &Row) -> Result<(), String> {
+    fn check_fields(&self, table: &Table, row: &Row) -> Result<(), String> {
         let fields = self.fields.borrow();
         let written = fields
             .get(&row.serial)
@@ -509,14 +532,18 @@ impl Model {
         if !fields.contains_key(&row.note) {
             expected.note = row.note;
         }
-        let excused = if self.is_salvaging.get() {
-            self.dropped.borrow()
-        } else {
-            self.emptied.borrow()
+        let may_be_empty = |field: i64| {
+            let is_reported = self.is_salvaging.get() || self.emptied.borrow().contains(&field);
+            is_reported
+                && self.may_be_dropped(&field_name(field))
+                && self
+                    .registers
+                    .borrow()
+                    .may_be_salvaged(table.scope, &Item::Note(row.key))
         };
         expected
             .added
-            .retain(|field, _| !excused.contains(field) || row.added.get(field) != Some(&None));
+            .retain(|field, _| row.added.get(field) != Some(&None) || !may_be_empty(*field));
         let value = |field: &i64| (*field, expected.added.get(field).copied().flatten());
         expected.added = row.added.keys().map(value).collect();
         if *row == expected {

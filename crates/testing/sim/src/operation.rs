@@ -6,7 +6,12 @@ use anyhow::Context as _;
 use futures::future::LocalBoxFuture;
 use rand::{Rng, SeedableRng, distr::uniform::SampleUniform, rngs::StdRng, seq::IteratorRandom};
 
-use crate::{Client, Invariant, Layout, World, disasters, model::Table, operations};
+use crate::{
+    Client, Invariant, Layout, World, disasters,
+    model::Table,
+    operations,
+    outages::{OutageId, Part, RECOVERY_TIME},
+};
 
 /// The result of an operation. An error only says that the operation did not succeed, which faults
 /// may cause. What must never happen goes to [`Context::violation`].
@@ -90,6 +95,8 @@ pub struct Context {
     /// The collection and the site that the step prefers, as long as they are in use.
     table: Option<Table>,
     site: Option<usize>,
+    /// The outage that the running operation causes, if it is a fault.
+    outage: Option<OutageId>,
 }
 
 impl Deref for Context {
@@ -108,6 +115,7 @@ impl Context {
             rng: Rc::new(RefCell::new(StdRng::seed_from_u64(seed))),
             table: None,
             site: None,
+            outage: None,
         }
     }
 
@@ -207,9 +215,29 @@ impl Context {
         let operation = Operation::all().find(|operation| operation.name == name);
         let operation = operation.unwrap_or_else(|| panic!("there is no operation {name}"));
         self.history.begin(operation);
-        let done = (operation.body)(self.clone()).await;
+        let outage = (operation.kind == Kind::Fault).then(|| self.history.outages.begin());
+        let cx = Self {
+            outage,
+            ..self.clone()
+        };
+        let done = (operation.body)(cx.clone()).await;
+        cx.end_outage_within(RECOVERY_TIME);
         self.history.end(operation, done.is_ok());
         done
+    }
+
+    /// Names a part that the running fault disturbs. The fault then excuses nothing at other parts.
+    pub(crate) fn disturbs(&self, part: Part) {
+        if let Some(outage) = self.outage {
+            self.history.outages.add_part(outage, part);
+        }
+    }
+
+    /// Demands that what the running fault has disturbed works again within `time`.
+    pub(crate) fn end_outage_within(&self, time: Duration) {
+        if let Some(outage) = self.outage {
+            self.history.outages.end_within(outage, time);
+        }
     }
 
     /// Repeats `attempt` until it succeeds. After `limit` it returns the last error.

@@ -171,7 +171,7 @@ async fn monitor(cx: &Context) {
             let from = read.insert((node.name.clone(), processes.len()), log.len());
             coverage::count_background_work(&cx.history, &log[from.unwrap_or(0)..]);
             if node.supervise() {
-                cx.history.disturb();
+                cx.history.disturb_part(cx.part_of(node.machine));
                 let exit = format!(
                     "{} has exited: {}",
                     node.name,

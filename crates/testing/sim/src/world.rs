@@ -11,7 +11,7 @@ use tokio::{sync::RwLock, time::timeout};
 
 use crate::{
     Context, Etcd, History, Layout, Node, Settings, Site, client::Connections, disasters,
-    model::Model, operations, program,
+    model::Model, operations, outages::Part, program,
 };
 
 /// The login of the operator and of most clients.
@@ -102,6 +102,22 @@ impl World {
     /// All servers, including those that belong to no site.
     pub fn nodes(&self) -> Vec<Rc<Node>> {
         self.nodes.borrow().clone()
+    }
+
+    /// The part of the deployment that a machine belongs to.
+    pub(crate) fn part_of(&self, machine: Machine) -> Option<Part> {
+        if self.witness.iter().any(|it| it.machine == machine) {
+            return Some(Part::Witness);
+        }
+        self.sites().iter().find_map(|site| {
+            if site.second_bucket.iter().any(|it| it.machine == machine) {
+                return Some(Part::SecondBucket);
+            }
+            let is_own = site.machines().contains(&machine)
+                || site.bucket.iter().any(|it| it.machine == machine)
+                || site.etcd.iter().any(|it| it.machine == machine);
+            is_own.then_some(Part::Site(site.index))
+        })
     }
 
     /// Adds a machine for a server, which is not started. Faults reach only the servers of sites.

@@ -110,7 +110,7 @@ async fn create_backup(cx: Context) -> Done {
         )
         .await?;
     let report = cx.require_if(
-        cx.is_undisturbed_since(began),
+        cx.must_primary_serve_since(began),
         Invariant::Copies,
         done.json(),
     )?;
@@ -141,7 +141,7 @@ async fn create_backup(cx: Context) -> Done {
 async fn restore_backup(cx: Context) -> Done {
     let backup = cx.backup().await?;
     let (table, name) = cx.pick(&backup.tables)?;
-    let target = Target::new(table);
+    let target = Target::at_primary(table);
     let site = cx.home_of(&table.database);
     ensure!(backup.is_at(site), "another site has it");
     let args = [
@@ -163,7 +163,7 @@ async fn restore_backup(cx: Context) -> Done {
         .admin(site, &[&args[..], &["--as", &name]].concat())
         .await?;
     cx.require_if(
-        backup.is_at(site) && cx.is_undisturbed_since(target.began),
+        backup.is_at(site) && cx.must_primary_serve_since(target.began),
         Invariant::Garbage,
         done.success(),
     )?;
@@ -176,7 +176,7 @@ async fn restore_namespace_from_backup(cx: Context) -> Done {
     let number = cx.draw_namespace(table);
     let keys = cx.all_keys_in(table, number)?;
     let _alone = timeout(Duration::from_secs(2), cx.clients.write()).await?;
-    let target = Target::new(table);
+    let target = Target::at_primary(table);
     let site = cx.home_of(&table.database);
     ensure!(backup.is_at(site), "another site has it");
     ensure!(*name == table.name(), "it was renamed");
@@ -221,7 +221,7 @@ async fn verify_backup(cx: Context) -> Done {
         .command(&cx, cx.pick([&["verify"][..], &["verify", "--restore"]])?)
         .await;
     cx.require_if(
-        backup.is_at(cx.primary()) && cx.is_undisturbed_since(began),
+        backup.is_at(cx.primary()) && cx.must_primary_serve_since(began),
         Invariant::Garbage,
         done,
     )

@@ -16,7 +16,7 @@ use super::{
     salvage::{self, Fork},
     verdicts::Promise,
 };
-use crate::{Context, Done, Invariant, Layout, Operation, Site, model::Table, now};
+use crate::{Context, Done, Invariant, Layout, Operation, Site, model::Table, now, outages::Part};
 
 pub(super) const OPERATIONS: &[Operation] = &[
     operation!(Fault, 80, failover, applies: is_manual, calls: &["Regions/Failover", "Regions/AcceptLoss", "Regions/ApplySalvage", "Regions/DiscardSalvage"], events: &["rows are salvaged", "a salvage is checked", "a failover must lose nothing", "a cursor survives a failover"]),
@@ -234,6 +234,7 @@ impl Probe {
 /// Delays the links from one site to the others for a while. Files then take much longer to
 /// replicate than records.
 async fn slow_sites(cx: Context) -> Done {
+    cx.disturbs(Part::Replication);
     let site = cx.pick(cx.sites())?;
     let delay = Duration::from_millis(cx.range(40..600));
     cx.delay(

@@ -157,12 +157,16 @@ impl Context {
 
     /// Whether every server must still have the history of a collection from this time on.
     pub(super) fn is_in_window(&self, table: &Table, time: Duration) -> bool {
+        self.is_retained(table, time) && !self.model.has_loss(time, time + 2 * DATED_AHEAD_MAX)
+    }
+
+    /// Whether no server may have given up the history of a collection from this time on.
+    pub(super) fn is_retained(&self, table: &Table, time: Duration) -> bool {
         let past = &self.disasters.past;
         now() + DATED_AHEAD_MAX < time + self.layout.settings.duration("recovery.window")
             && !past.had_wrong_clock.get()
             && !past.is_shortened.get()
             && !past.purged.overlap(table, time, now())
-            && !self.model.has_loss(time, time + 2 * DATED_AHEAD_MAX)
     }
 
     /// Checks the rows of a moment against the model, and against all other ways of reading them.
@@ -207,6 +211,8 @@ pub(super) struct Target {
     /// The collection's name, qualified with its database.
     pub(super) name: String,
     pub(super) began: Duration,
+    /// Whether the command goes to the primary, and not to any site.
+    is_at_primary: bool,
 }
 
 impl Target {
@@ -215,6 +221,15 @@ impl Target {
             table: Rc::clone(table),
             name: table.to_string(),
             began: now(),
+            is_at_primary: false,
+        }
+    }
+
+    /// The target of a command that goes to the primary.
+    pub(super) fn at_primary(table: &Table) -> Self {
+        Self {
+            is_at_primary: true,
+            ..Self::new(table)
         }
     }
 
@@ -229,8 +244,13 @@ impl Target {
     /// Whether the collection's current rows must be readable: no rename, fault or restore in place
     /// excuses a refusal.
     pub(super) fn is_available(&self, cx: &Context) -> bool {
+        let must_serve = if self.is_at_primary {
+            cx.must_primary_serve_since(self.began)
+        } else {
+            cx.must_serve_since(self.began)
+        };
         self.has_name(cx)
-            && cx.is_undisturbed_since(self.began)
+            && must_serve
             && !cx
                 .disasters
                 .past

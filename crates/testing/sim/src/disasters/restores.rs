@@ -58,7 +58,7 @@ impl Context {
                 load_and_read(&self.client()?, database, name).await
             })
             .await;
-        self.require_if(self.is_undisturbed_since(began), Invariant::Copies, rows)
+        self.require_if(self.must_serve_since(began), Invariant::Copies, rows)
     }
 
     /// Checks a new copy of a collection, and lets all operations use it. Returns its rows.
@@ -102,6 +102,7 @@ impl Context {
     }
 
     pub(super) async fn drop_copy(&self, database: &str, name: &str) -> Done {
+        self.model.note_drop(format!("{database}.{name}"));
         let request = request!(DropCollectionRequest {
             db_name: database.to_owned(),
             collection_name: name.to_owned()
@@ -124,7 +125,7 @@ impl Context {
 
     /// A collection that the model can follow through a restore in place.
     pub(super) fn replaceable(&self, table: &Table) -> anyhow::Result<Target> {
-        let target = Target::new(table);
+        let target = Target::at_primary(table);
         ensure!(target.has_name(self), "it is being renamed");
         ensure!(
             !self.disasters.past.replaced.overlap(table, now(), now()),
@@ -182,7 +183,7 @@ impl Context {
 }
 
 async fn branch(cx: Context) -> Done {
-    let target = Target::new(&cx.table()?);
+    let target = Target::at_primary(&cx.table()?);
     let name = cx.new_name("branch");
     let done = cx
         .admin(
@@ -198,7 +199,7 @@ async fn branch(cx: Context) -> Done {
 
 async fn restore_beside(cx: Context) -> Done {
     let table = cx.table()?;
-    let target = Target::new(&table);
+    let target = Target::at_primary(&table);
     let moment = cx.moment_of(&table)?;
     let name = cx.new_name("restored");
     let at = moment.text();
@@ -254,7 +255,7 @@ async fn restore_in_place(cx: Context) -> Done {
         )
         .await;
     let is_due = target.has_name(&cx)
-        && cx.is_undisturbed_since(target.began)
+        && cx.must_primary_serve_since(target.began)
         && cx.is_in_window(&table, moment.view.from);
     let previous = cx.require_if(is_due, Invariant::Copies, previous)?;
     if cx.chance(0.7) {
@@ -270,7 +271,7 @@ async fn restore_in_place(cx: Context) -> Done {
         .replace(&target, before, &["restore", "undo", &target.name])
         .await;
     let previous = cx.require_if(
-        target.has_name(&cx) && cx.is_undisturbed_since(target.began),
+        target.has_name(&cx) && cx.must_primary_serve_since(target.began),
         Invariant::Copies,
         previous,
     )?;
@@ -289,7 +290,7 @@ async fn restore_database(cx: Context) -> Done {
         "a new database would be in another group"
     );
     // The command uses the names that collections had at the restored moment.
-    let target = Target::new(&table);
+    let target = Target::at_primary(&table);
     let moment = cx.this_moment();
     let database = cx.new_name("restored");
     ensure!(
@@ -322,7 +323,7 @@ async fn restore_database(cx: Context) -> Done {
             "a failover may have lost it"
         );
         cx.check_moment(&table, &moment, rows);
-    } else if target.is_restorable(&cx, &moment) && cx.is_undisturbed_since(moment.view.from) {
+    } else if target.is_restorable(&cx, &moment) && cx.must_primary_serve_since(moment.view.from) {
         cx.violation(
             Invariant::Copies,
             format_args!("{table} is not restored: {done:?}"),
@@ -382,7 +383,7 @@ async fn restore_within(cx: Context, extent: Extent) -> Done {
         "a row lacks a field that is back"
     );
     let keys: Vec<i64> = rows.iter().map(|row| row.key).collect();
-    let target = Target::new(&table);
+    let target = Target::at_primary(&table);
     let past = &cx.disasters.past;
     let View { from, to, .. } = moment.view;
     let may_be_undone = cx.is_being_replaced(&table) && past.replaced.overlap(&table, from, to);
@@ -455,7 +456,7 @@ async fn restore_dropped(cx: Context) -> Done {
             &["restore", "dropped", &target.name, "--as", &name],
         )
         .await?;
-    let is_due = cx.is_undisturbed_since(target.began) && cx.is_in_window(&table, target.began);
+    let is_due = cx.must_primary_serve_since(target.began) && cx.is_in_window(&table, target.began);
     cx.require_if(is_due, Invariant::Copies, done.success())?;
     cx.adopt(&target, &view, &name).await.map(drop)
 }
@@ -510,7 +511,7 @@ async fn restore_partitions(cx: Context) -> Done {
             )
             .await?;
         cx.require_if(
-            cx.is_undisturbed_since(began) && cx.is_in_window(&table, began),
+            cx.must_primary_serve_since(began) && cx.is_in_window(&table, began),
             Invariant::Copies,
             done.success(),
         )?;

@@ -1,11 +1,15 @@
 //! What a failover may lose, and the check that all of it is salvaged or reported.
 
-use std::{cell::Cell, collections::BTreeSet, time::Duration};
+use std::{cell::Cell, time::Duration};
 
 use anyhow::ensure;
-use serde_json::Value;
 
-use super::{PATIENCE, RECOVERY_TIME, elements, moments::Target, restores::load_and_read};
+use super::{
+    PATIENCE, RECOVERY_TIME, elements,
+    moments::Target,
+    restores::load_and_read,
+    salvage_report::{Problems, table_named},
+};
 use crate::{
     Context, Done, Invariant,
     model::{Contents, Item, LossId, Table, View},
@@ -25,6 +29,8 @@ pub(super) struct Fork {
     at: Duration,
     /// Writes with higher serial numbers went to the new primary.
     serial: i64,
+    /// The sum of the terms of all groups when the fork began.
+    terms_before: u64,
     /// The collections whose creation may be lost.
     orphans: Vec<Table>,
 }
@@ -40,6 +46,7 @@ impl Fork {
             since,
             at: now(),
             serial: i64::MAX,
+            terms_before: sum_of_terms(cx),
             orphans: Vec::new(),
         }
     }
@@ -67,6 +74,10 @@ impl Fork {
         }
         self
     }
+}
+
+fn sum_of_terms(cx: &Context) -> u64 {
+    cx.terms().values().map(|(term, _)| term).sum()
 }
 
 /// Any fault may make the witness replace an asynchronous primary. This permits the loss of changes
@@ -126,7 +137,14 @@ pub(super) async fn recover(cx: &Context) -> Done {
     }
     cx.model.permit_repeats();
     cx.model.begin_salvage();
+    let since = match &forks[..] {
+        [] => Some(Duration::ZERO),
+        [fork] if sum_of_terms(cx) <= fork.terms_before + 1 => Some(fork.since),
+        _ => None,
+    };
     let attempts = Cell::new(0);
+    let mut printed = String::new();
+    // The command can be repeated, so a problem that a fault or a race has caused must go away.
     let apply = async || {
         attempts.set(attempts.get() + 1);
         // Without `--allow-deleted`, a collection whose log is gone would be reported as a problem,
@@ -137,52 +155,43 @@ pub(super) async fn recover(cx: &Context) -> Done {
                 &["region", "salvage", "apply", "--allow-deleted", "--json"],
             )
             .await?;
-        ensure!(done.report().is_array(), "{}", done.stderr);
-        Ok(done)
-    };
-    let done = cx.retry(PATIENCE, apply).await?;
-    let report = done.report();
-    cx.note(&report);
-    let mut reported = BTreeSet::new();
-    for line in elements(&report) {
-        if line["rows"] != 0 {
+        let report = done.report();
+        ensure!(report.is_array(), "{}", done.stderr);
+        cx.note(&report);
+        printed.push_str(&done.stdout);
+        if elements(&report).iter().any(|line| line["rows"] != 0) {
             cx.count("rows are salvaged");
         }
-        reported.extend(
-            line["collection"]
-                .as_str()
-                .filter(|_| line["problem"] != ""),
-        );
-    }
-    // The collection may have been renamed while the command ran.
-    let has_problem = |table: &Table| {
-        let names = table.names.borrow();
-        names.iter().any(|name| reported.contains(name.as_str()))
+        let problems = Problems::judge(cx, &report, since)?;
+        Ok((done, problems))
     };
+    let (done, problems) = cx.require(Invariant::Failover, cx.retry(PATIENCE, apply).await)?;
+    let report = done.report();
+    let is_clean = elements(&report).iter().all(|line| line["problem"] == "");
     cx.model.end_salvage(|field| {
         let note = format!("no value for field {}\"", field_name(field));
         // The notes of an attempt that broke off are repeated, unless their collection is refused.
         let is_refused = |table: &Table| {
-            has_problem(table)
+            problems.is_refused(table)
                 && !cx
                     .model
                     .is_settled(table, &Item::Field(field), Duration::ZERO)
         };
-        done.stdout.contains(&note)
+        printed.contains(&note)
             || (attempts.get() > 1 && cx.model.all_tables().iter().any(is_refused))
     });
-    if reported.is_empty() != (done.code == 0) {
+    if is_clean != (done.code == 0) {
         cx.violation(
             Invariant::Failover,
             format_args!("exit code {} does not fit the report {report}", done.code),
         );
     }
     for (fork, target, contents) in expected {
-        if !has_problem(&target.table) {
-            Box::pin(check(cx, fork, &target, &contents, reported.contains("*"))).await;
+        if !problems.is_refused(&target.table) {
+            Box::pin(check(cx, fork, &target, &contents, &problems)).await;
         }
     }
-    Box::pin(cx.retry(PATIENCE, async || finish(cx, &report).await)).await
+    Box::pin(cx.retry(PATIENCE, async || finish(cx, &problems, is_clean).await)).await
 }
 
 /// Checks that lost changes of a collection are back, and that newer rows were left alone.
@@ -191,10 +200,14 @@ async fn check(
     fork: &Fork,
     target: &Target,
     expected: &Contents,
-    lacks_definitions: bool,
+    problems: &Problems,
 ) {
     let table = &target.table;
     let began = target.began;
+    // Until the operator has acted, the name may lead to either collection of a restore in place.
+    if problems.names(table) && cx.disasters.past.replaced.overlap(table, fork.since, now()) {
+        return;
+    }
     let read = async || {
         load_and_read(
             &cx.client_at(cx.home_of(&table.database))?,
@@ -213,22 +226,20 @@ async fn check(
         .any(|(item, values)| matches!(item, Item::Row(_)) && !values.contains(&None));
     let is_due = is_orphan
         && has_rows
-        && !lacks_definitions
+        && !cx.model.may_be_dropped(&target.name)
         && table.renamed.get().is_none()
         && cx.history.is_only_fault_since(began);
     let Ok(rows) = cx.require_if(is_due, Invariant::Failover, rows) else {
         return;
     };
-    if lacks_definitions && cx.disasters.past.replaced.overlap(table, fork.since, now()) {
-        return;
-    }
     for (item, values) in expected {
         let Item::Row(key) = item else { continue };
-        if table
-            .released
-            .borrow()
-            .iter()
-            .any(|it| it.contains(&partition_of(*key)))
+        if problems.lacks_partition(table, partition_of(*key))
+            || table
+                .released
+                .borrow()
+                .iter()
+                .any(|it| it.contains(&partition_of(*key)))
         {
             continue;
         }
@@ -238,16 +249,11 @@ async fn check(
                 .all(|item| cx.model.is_settled(table, item, time))
         };
         let is_newer = values.iter().all(|value| *value > Some(fork.serial));
-        // The drop of the row's partition may be among the lost schema changes.
-        let may_remain = lacks_definitions && values.contains(&None);
         let found = rows
             .iter()
             .find(|row| row.key == *key)
             .map(|row| row.serial);
-        if is_settled(if is_newer { began } else { fork.at })
-            && !may_remain
-            && !values.contains(&found)
-        {
+        if is_settled(if is_newer { began } else { fork.at }) && !values.contains(&found) {
             let text = format!(
                 "{table}: after the salvage, row {key} is {found:?} instead of {values:?}, and that was not reported"
             );
@@ -258,7 +264,7 @@ async fn check(
 }
 
 /// Accepts the loss of what the salvage report names as missing.
-async fn finish(cx: &Context, report: &Value) -> Done {
+async fn finish(cx: &Context, problems: &Problems, is_clean: bool) -> Done {
     for site in cx.sites() {
         let groups = cx
             .groups_at(site.index)
@@ -266,16 +272,15 @@ async fn finish(cx: &Context, report: &Value) -> Done {
             .into_iter()
             .filter(|group| group.role == "primary");
         for name in groups.flat_map(|group| group.incomplete) {
-            if elements(report).iter().all(|line| line["problem"] == "") {
+            let table = table_named(cx, &name);
+            if is_clean || table.as_ref().is_some_and(|it| !problems.names(it)) {
                 cx.violation(
                     Invariant::Failover,
-                    format_args!("{name} is incomplete after a salvage without problems"),
+                    format_args!("{name} is incomplete after a salvage that has not reported it"),
                 );
             }
-            for table in cx.model.tables() {
-                table
-                    .is_retired
-                    .set(table.names.borrow().iter().any(|own| name.ends_with(own)));
+            if let Some(table) = table {
+                table.is_retired.set(true);
             }
             cx.admin(site.index, &["region", "accept-loss", &name])
                 .await?

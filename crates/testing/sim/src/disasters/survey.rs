@@ -11,7 +11,7 @@ use holdfast_proto::admin::{RegionAnswer, RegionCommand};
 use serde::Deserialize;
 
 use super::{PATIENCE, moments::DATED_AHEAD_MAX};
-use crate::{Context, Done, now};
+use crate::{Context, Done, now, outages::Part};
 
 /// A group of channels, as `region status` shows it at one site.
 #[derive(Clone, Debug, Deserialize)]
@@ -89,7 +89,13 @@ impl Context {
         if !self.is_following(&groups) {
             // The sites may take a moment to meet at the start.
             if !self.model.all_tables().is_empty() {
-                self.history.disturb();
+                let is_active = |it: &Group| it.role == "primary" && it.phase == "active";
+                let part = if groups.iter().all(is_active) {
+                    Part::Replication
+                } else {
+                    Part::Site(site)
+                };
+                self.history.disturb_part(Some(part));
             }
         } else if groups.iter().all(|group| group.lag_bytes == 0)
             && !self.disasters.past.had_wrong_clock.get()

@@ -29,6 +29,9 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         second_bucket: true,
         ..Layout::of(&[Folder])
     }),
+    scenario!(a_server_that_went_back_keeps_its_later_backup, || {
+        Layout::of(&[Folder])
+    }),
     scenario!(start_empty_successor, || Layout::of(&[Folder])),
     scenario!(late_records_of_a_lost_history_stay_lost, || Layout::of(&[
         Bucket, Folder
@@ -91,6 +94,37 @@ async fn start_from_snapshot(cx: Context) -> Done {
         );
     }
     Ok(())
+}
+
+/// The backup from after a snapshot has the only copy of the later writes. Other backups still expire.
+async fn a_server_that_went_back_keeps_its_later_backup(cx: Context) -> Done {
+    let folder = backups::folder(&cx);
+    let location = Objects::Folder(folder.clone().into());
+    let documents =
+        || Vec::from_iter(contents(&location, |it| it.ends_with("/backup")).into_keys());
+    let trial = Trial::new(&cx);
+    trial.start().await?;
+    cx.command(&trial.node, &[ADD_SCHEDULE, &["--to", &folder]].concat())
+        .await
+        .success()?;
+    cx.sleep(5000..5100).await;
+    let disk = Objects::Folder(trial.node.data_dir());
+    let (snapshot, _) = copy_of(&cx, &disk)?;
+    cx.sleep(10_000..10_100).await;
+    trial.node.kill();
+    let later = cx.pick(documents().pop())?;
+    snapshot.copy_to(&disk)?;
+    trial.start().await?;
+    cx.sleep(16_000..16_100).await;
+    cx.retry(RECOVERY_TIME, async || {
+        let left = documents();
+        ensure!(
+            left.len() == 2 && left[0] == later,
+            "{later} and the newest backup must be left, not {left:?}"
+        );
+        Ok(())
+    })
+    .await
 }
 
 /// An empty server gets the schedule of its predecessor. Its backups must displace none of the earlier ones.

@@ -54,7 +54,7 @@ async fn undo_delete(cx: Context) -> Done {
         client.write_keys(&table, &[3]).await
     };
     let (undone, written) = tokio::join!(Box::pin(undoing), Box::pin(writing));
-    let is_due = cx.is_undisturbed_since(began) && cx.is_in_window(&table, began);
+    let is_due = cx.must_primary_serve_since(began) && cx.is_in_window(&table, began);
     cx.require_if(is_due, Invariant::Copies, undone)?;
     written?;
     cx.verify(

@@ -268,6 +268,13 @@ impl Registers {
         !write.ended.is_zero() && self.has_loss(write.began, write.ended)
     }
 
+    /// Whether a salvage may have written a register, or the one that it began as a copy of.
+    pub(super) fn may_be_salvaged(&self, scope: usize, item: &Item) -> bool {
+        let versions = self.scopes[scope].versions(item);
+        let is_copy = versions[0].values.iter().any(Option::is_some);
+        is_copy || versions.iter().any(|it| self.may_be_lost(it.write))
+    }
+
     pub(super) fn has_loss(&self, from: Duration, to: Duration) -> bool {
         self.losses
             .iter()

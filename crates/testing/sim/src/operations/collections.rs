@@ -204,6 +204,7 @@ impl Client {
     /// Drops a collection.
     pub async fn drop_table(&self, table: &Table) -> Done {
         self.note(format_args!("drops {table}"));
+        self.cx.model.note_drop(table.to_string());
         let was_retired = table.is_retired.replace(true);
         let dropped = self
             .change(

@@ -6,9 +6,10 @@ use futures::future::join_all;
 use holdfast_mock_etcd::Faults as EtcdFaults;
 use holdfast_mock_s3::Faults as BucketFaults;
 use holdfast_sim_os::{Disk, Machine};
-use tokio::time::timeout;
+use tokio::{task::spawn_local, time::timeout};
 
 use crate::node::{LOG_PORT, RPC_PORT};
+use crate::outages::{Part, RECOVERY_TIME};
 use crate::{Context, Done, Etcd, Layout, Node, Operation, Shape, now};
 
 pub(super) const OPERATIONS: &[Operation] = &[
@@ -49,22 +50,25 @@ fn has_etcd(layout: &Layout) -> bool {
 }
 
 async fn crash(cx: Context) -> Done {
-    let node = victim(&cx)?;
+    let node = victim_to_stop(&cx)?;
     cx.pick(node.process())?.kill();
     node.hold(downtime(&cx)).await;
+    spawn_local(end_outage_when_ready(cx, node));
     Ok(())
 }
 
 async fn lose_power(cx: Context) -> Done {
-    let node = victim(&cx)?;
+    let node = victim_to_stop(&cx)?;
     node.machine.lose_power();
     node.hold(downtime(&cx)).await;
+    spawn_local(end_outage_when_ready(cx, node));
     Ok(())
 }
 
 async fn lose_power_at_site(cx: Context) -> Done {
     let site = cx.pick(cx.sites())?;
     cx.note(site.name);
+    cx.disturbs(Part::Site(site.index));
     let running = site.nodes.iter().filter(|node| node.is_running());
     let outages = running.map(|node| {
         node.machine.lose_power();
@@ -76,14 +80,28 @@ async fn lose_power_at_site(cx: Context) -> Done {
 
 /// Stops a server as Kubernetes does.
 async fn restart(cx: Context) -> Done {
-    let node = victim(&cx)?;
+    let node = victim_to_stop(&cx)?;
     let process = cx.pick(node.process())?;
     process.terminate();
     let stopped = node
         .hold(timeout(Duration::from_secs(30), process.wait()))
         .await;
     stopped.inspect_err(|_| process.kill())?;
+    spawn_local(end_outage_when_ready(cx, node));
     Ok(())
+}
+
+/// A standalone server without other sites has recovered as soon as it says that it is ready.
+async fn end_outage_when_ready(cx: Context, node: Rc<Node>) {
+    let is_alone = !cx.layout.has_cluster() && !cx.layout.has_regions();
+    if is_alone
+        && cx
+            .retry(RECOVERY_TIME, async || node.ready().await)
+            .await
+            .is_ok()
+    {
+        cx.end_outage_within(Duration::ZERO);
+    }
 }
 
 async fn pause(cx: Context) -> Done {
@@ -108,6 +126,7 @@ async fn cut_off_from_log(cx: Context) -> Done {
     let site = cx.site(0);
     let owner = cx.pick(site.owners())?;
     cx.note(&owner.name);
+    cx.disturbs(Part::Site(site.index));
     let log_nodes = site
         .with_role("log-node")
         .into_iter()
@@ -153,6 +172,7 @@ async fn delay_some_links(cx: &Context, delay: Duration) -> Done {
 }
 
 async fn cut_sites(cx: Context) -> Done {
+    cx.disturbs(Part::Replication);
     let site = cx.pick(cx.sites())?;
     let others = cx
         .sites()
@@ -361,14 +381,37 @@ async fn break_bucket(cx: &Context, faults: BucketFaults) -> Done {
         .flat_map(|site| site.bucket.iter().chain(&site.second_bucket));
     let bucket = cx.pick(buckets)?;
     cx.note(bucket.machine.name());
+    cx.disturbs(
+        cx.part_of(bucket.machine)
+            .expect("each store belongs to a part"),
+    );
     bucket.mock.set_faults(faults);
     a_while(cx).await;
     bucket.mock.set_faults(BucketFaults::default());
     Ok(())
 }
 
-/// A running server. Owners of channels have the most to lose, so they are chosen more often.
+/// A running server, whose site the fault disturbs.
 fn victim(cx: &Context) -> anyhow::Result<Rc<Node>> {
+    let (site, node) = running_server(cx)?;
+    cx.disturbs(Part::Site(site));
+    Ok(node)
+}
+
+/// Like [`victim`], for a fault that ends the process. The loss of a log-node must go unnoticed.
+fn victim_to_stop(cx: &Context) -> anyhow::Result<Rc<Node>> {
+    let (site, node) = running_server(cx)?;
+    cx.disturbs(if node.roles == "log-node" {
+        Part::LogNode(site)
+    } else {
+        Part::Site(site)
+    });
+    Ok(node)
+}
+
+/// Picks a server, and returns it with its site. Owners of channels have the most to lose, so they are
+/// chosen more often.
+fn running_server(cx: &Context) -> anyhow::Result<(usize, Rc<Node>)> {
     let site = cx.pick(cx.sites())?;
     let nodes = if site.shape.is_cluster() && cx.chance(0.4) {
         site.owners()
@@ -377,13 +420,17 @@ fn victim(cx: &Context) -> anyhow::Result<Rc<Node>> {
     };
     let node = cx.pick(nodes.into_iter().filter(|node| node.is_running()))?;
     cx.note(&node.name);
-    Ok(node)
+    Ok((site.index, node))
 }
 
 fn etcd(cx: &Context) -> anyhow::Result<Etcd> {
     let of_sites = cx.sites().into_iter().filter_map(|site| site.etcd.clone());
     let etcd = cx.pick(of_sites.chain(cx.witness.clone()))?;
     cx.note(etcd.machine.name());
+    cx.disturbs(
+        cx.part_of(etcd.machine)
+            .expect("each store belongs to a part"),
+    );
     Ok(etcd)
 }
 
