@@ -82,28 +82,26 @@ pub(crate) fn check_search<'s>(
     Ok(field)
 }
 
-/// Turns rows of a segment into hits. `row` returns the key and timestamp of a row.
+/// Turns rows of a segment into hits. `versions` has the key and the timestamp of each.
 pub(crate) fn hits(
     (segment, holder): (SegmentId, Holder),
     found: Vec<(Neighbor, Option<GroupValue>)>,
-    row: impl Fn(u32) -> Result<(Pk, Timestamp), SegmentError>,
-) -> Result<Vec<Hit>, SegmentError> {
+    versions: impl IntoIterator<Item = (Pk, Timestamp)>,
+) -> Vec<Hit> {
     found
         .into_iter()
-        .map(|(neighbor, group)| {
-            let (pk, ts) = row(neighbor.row)?;
-            Ok(Hit {
-                distance: neighbor.distance,
-                pk,
-                ts,
-                row: RowRef {
-                    segment,
-                    row: RowIdx(neighbor.row),
-                    holder,
-                },
-                element: None,
-                group,
-            })
+        .zip(versions)
+        .map(|((neighbor, group), (pk, ts))| Hit {
+            distance: neighbor.distance,
+            pk,
+            ts,
+            row: RowRef {
+                segment,
+                row: RowIdx(neighbor.row),
+                holder,
+            },
+            element: None,
+            group,
         })
         .collect()
 }

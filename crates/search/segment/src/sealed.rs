@@ -324,11 +324,9 @@ impl Core {
     fn hits(&self, found: Vec<(Neighbor, Option<GroupValue>)>) -> Result<Vec<Hit>, SegmentError> {
         let rows: Vec<u32> = found.iter().map(|(neighbor, _)| neighbor.row).collect();
         let timestamps = self.scalars.timestamps(&rows)?;
-        let mut hits = crate::rows::hits((self.id, Holder::QueryNode), found, |row| {
-            Ok((self.keys.get(row as usize), Timestamp::default()))
-        })?;
-        for (hit, ts) in hits.iter_mut().zip(timestamps) {
-            hit.ts = ts;
+        let versions = self.keys.gather(&rows).into_iter().zip(timestamps);
+        let mut hits = crate::rows::hits((self.id, Holder::QueryNode), found, versions);
+        for hit in &mut hits {
             hit.row.row.0 += self.scalars.first_row();
         }
         Ok(hits)

@@ -136,7 +136,7 @@ impl Keys {
             other => return Err(damaged(file, 12, format!("unknown kind of keys: {other}"))),
         };
         let keys = Self { bloom, list };
-        if (1..keys.len()).any(|i| keys.compare(i - 1, &keys.get(i)).is_gt()) {
+        if (1..keys.len()).any(|i| keys.compare_with(i - 1, &keys, i).is_gt()) {
             return Err(bad("the keys do not ascend"));
         }
         Ok(keys)
@@ -213,6 +213,20 @@ impl Keys {
         }
     }
 
+    /// The keys of these rows. They are located in a short loop, in which the cache misses overlap.
+    pub(crate) fn gather(&self, rows: &[u32]) -> Vec<Pk> {
+        let rows = rows.iter().map(|row| *row as usize);
+        match &self.list {
+            List::Int(keys) => rows.map(|row| Pk::Int(int(keys, row))).collect(),
+            List::Str { offsets, text } => {
+                let located: Vec<_> = rows.map(|row| key_bytes(offsets, text, row)).collect();
+                let key = |bytes| Pk::Str(std::str::from_utf8(bytes).unwrap_or_default().into());
+                located.into_iter().map(key).collect()
+            }
+            List::Unread { .. } => rows.map(|row| self.get(row)).collect(),
+        }
+    }
+
     /// The keys of these rows as a column.
     pub(crate) fn column(&self, rows: &[u32]) -> ArrayRef {
         let rows = rows.iter().map(|row| *row as usize);
@@ -234,7 +248,7 @@ impl Keys {
                 .is_some_and(|column| column.value(i) == int(keys, row)),
             List::Str { offsets, text } => column
                 .as_string_opt::<i32>()
-                .is_some_and(|column| column.value(i) == string(offsets, text, row)),
+                .is_some_and(|column| column.value(i).as_bytes() == key_bytes(offsets, text, row)),
             List::Unread { .. } => unreachable!("{ONLY_SLICES}"),
         }
     }
@@ -249,7 +263,7 @@ impl Keys {
                     offsets: other_offsets,
                     text: other_text,
                 },
-            ) => string(offsets, text, row).cmp(string(other_offsets, other_text, other_row)),
+            ) => key_bytes(offsets, text, row).cmp(key_bytes(other_offsets, other_text, other_row)),
             _ => self.compare(row, &other.get(other_row)),
         }
     }
@@ -260,8 +274,10 @@ impl Keys {
             return 0..0;
         }
         let start = self.partition(0, |order| order.is_lt(), key);
-        let end = self.partition(start, |order| order.is_le(), key);
-        start..end
+        // A key rarely has several versions, so a look at two rows usually saves the second search.
+        let is_end = |row: &usize| *row == self.len() || self.compare(*row, key).is_gt();
+        let end = [start, start + 1].into_iter().find(is_end);
+        start..end.unwrap_or_else(|| self.partition(start, Ordering::is_le, key))
     }
 
     /// The first row whose key is greater than `key`.
@@ -289,7 +305,7 @@ impl Keys {
         match (&self.list, key) {
             (List::Int(keys), Pk::Int(key)) => int(keys, row).cmp(key),
             (List::Str { offsets, text }, Pk::Str(key)) => {
-                string(offsets, text, row).as_bytes().cmp(key.as_bytes())
+                key_bytes(offsets, text, row).cmp(key.as_bytes())
             }
             // The same order as that of `Pk`. A segment never has keys of the other kind.
             (List::Int(_), Pk::Str(_)) => Ordering::Less,
@@ -303,14 +319,18 @@ fn int(keys: &[u8], row: usize) -> i64 {
     i64::from_le_bytes(keys[row * 8..row * 8 + 8].try_into().expect("8 bytes"))
 }
 
-fn string<'a>(offsets: &[u8], text: &'a [u8], row: usize) -> &'a str {
+/// The bytes of a string key. Comparisons use them, because checking UTF-8 takes longer than comparing.
+fn key_bytes<'a>(offsets: &[u8], text: &'a [u8], row: usize) -> &'a [u8] {
     let offset = |i: usize| {
         u32::from_le_bytes(offsets[i * 4..i * 4 + 4].try_into().expect("4 bytes")) as usize
     };
-    // The text was validated when the file was opened. If it is invalid here, the memory map has
-    // lost a page, and the result of this read will be discarded.
-    let text = text.get(offset(row)..offset(row + 1)).unwrap_or_default();
-    std::str::from_utf8(text).unwrap_or_default()
+    // Offsets and text were validated when the file was opened. If they are invalid here, the memory
+    // map has lost a page, and the result of this read will be discarded.
+    text.get(offset(row)..offset(row + 1)).unwrap_or_default()
+}
+
+fn string<'a>(offsets: &[u8], text: &'a [u8], row: usize) -> &'a str {
+    std::str::from_utf8(key_bytes(offsets, text, row)).unwrap_or_default()
 }
 
 #[cfg(test)]

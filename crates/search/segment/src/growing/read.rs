@@ -466,10 +466,12 @@ impl GrowingSegment {
         found: Vec<(Neighbor, Option<crate::GroupValue>)>,
     ) -> Result<Vec<Hit>, SegmentError> {
         let holder = Holder::StreamNode { shard: self.shard };
-        rows::hits((self.id, holder), found, |row| {
+        let versions = found.iter().map(|&(Neighbor { row, .. }, _)| {
             let (chunk, i) = locate(chunks, row).ok_or(SegmentError::NoSuchRow { row, rows: 0 })?;
             Ok((chunk.key(i)?, chunk.timestamp(i)))
-        })
+        });
+        let versions = versions.collect::<Result<Vec<_>, SegmentError>>()?;
+        Ok(rows::hits((self.id, holder), found, versions))
     }
 
     fn gather(

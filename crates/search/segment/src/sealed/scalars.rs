@@ -306,6 +306,7 @@ impl Scalars {
     ///
     /// # Panics
     /// If the file is read by ranges.
+    #[inline]
     pub(super) fn timestamp(&self, row: usize) -> Timestamp {
         let chunks = self.whole();
         let chunk = &chunks[chunks.partition_point(|chunk| chunk.base <= row) - 1];

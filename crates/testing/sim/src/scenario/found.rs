@@ -93,8 +93,8 @@ async fn lose_owner_during_truncate(cx: &Context, table: &Table) -> Done {
     };
     let both = Box::pin(async { tokio::join!(client.truncate(table), meanwhile) });
     let (outcome, written) = cx.cut(&[owner.machine], &[bucket], both).await;
-    cx.note(format_args!("{outcome:?}"));
     written?;
+    outcome?;
     let checked = client.check_table(table).await;
     owner.start();
     checked

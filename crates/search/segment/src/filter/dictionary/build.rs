@@ -17,6 +17,9 @@ use crate::filter::{
 /// A build gives up when it needs more memory than this for each row. That is enough for a distinct
 /// URL or thirty tags in each row, but not for whole passages of text.
 const ROW_BYTES_MAX: usize = 768;
+/// Replaces [`ROW_BYTES_MAX`] for a JSON path. It is enough for passages, which a filter could otherwise
+/// read only by parsing every document.
+const JSON_ROW_BYTES_MAX: usize = 8 << 10;
 /// A build gives up at this size, so that all offsets fit into 32 bits.
 const BYTES_MAX: usize = u32::MAX as usize;
 /// The most memory that a distinct value takes during a build, without the bytes of a text.
@@ -36,13 +39,18 @@ impl Dictionary {
         chunks: &mut dyn Iterator<Item = Option<ArrayRef>>,
         cancel: &Cancel,
     ) -> Option<Self> {
+        let row_bytes_max = if access.data_type == DataType::Json {
+            JSON_ROW_BYTES_MAX
+        } else {
+            ROW_BYTES_MAX
+        };
         let mut builder = Builder {
             values: Encoder::default(),
             elements: Encoder::default(),
             element_rows: Vec::new(),
             reservations: Vec::new(),
             reserved_bytes: 0,
-            bytes_max: (rows * ROW_BYTES_MAX).min(BYTES_MAX),
+            bytes_max: (rows * row_bytes_max).min(BYTES_MAX),
             cancel,
         };
         // Reserve the memory for the rows first, so that a build that can't fit fails before it

@@ -341,10 +341,10 @@ fn without_memory_builds_become_rare_and_succeed_once_there_is_some() {
 }
 
 #[test]
-fn long_distinct_texts_get_no_dictionary_but_repeated_ones_do() {
+fn long_distinct_texts_get_no_dictionary_but_passages_and_repeated_ones_do() {
     let document = |row| {
         Some(format!(
-            r#"{{"own":"{row:0999}","shared":"{:0999}"}}"#,
+            r#"{{"own":"{row:03000}","passage":"{row:02000}","shared":"{:03000}"}}"#,
             row % 3
         ))
     };
@@ -354,6 +354,7 @@ fn long_distinct_texts_get_no_dictionary_but_repeated_ones_do() {
     assert!(!(0..5).any(|_| table.read(&dictionaries, r#"j["own"] == "x""#, &cancel)));
     assert_eq!(memory.used.load(Relaxed), 0);
     assert!((0..5).any(|_| table.read(&dictionaries, r#"j["shared"] == "x""#, &cancel)));
+    assert!((0..5).any(|_| table.read(&dictionaries, r#"j["passage"] like "%7%""#, &cancel)));
 }
 
 #[test]
