@@ -205,7 +205,7 @@ def test_a_lost_file_fails_what_needs_it_and_nothing_else(start_server, tmp_path
     operator.restore("collection books", "b", "--as", "again")
     done = run_holdfast("bootstrap", "--from", copied, "--data-dir", str(tmp_path / "new"), timeout=120)
     assert done.returncode == 1
-    assert "1 collections with 100 rows" in done.stdout and "scratch is left out" in done.stdout
+    assert "1 collection with 100 rows" in done.stdout and "scratch is left out" in done.stdout
 
     second = tmp_path / "second"
     server.env["HOLDFAST_SECOND_BUCKET__LOCATION"] = str(second)

@@ -41,7 +41,7 @@ pub const ARROWS: &[(&str, &str)] = &[
     // The disk interface of both logs, so that the tests of both share one failing disk.
     ("disk", ""),
     // A separate crate, so that only the binary must build an HTTP client.
-    ("storage-s3", "types runtime"),
+    ("storage-s3", "types runtime tls"),
     // A separate crate, so that only the binary must build the etcd client.
     ("meta-etcd", "types runtime meta"),
     ("wal", "crypto types disk proto runtime"),
@@ -71,13 +71,13 @@ pub const ARROWS: &[(&str, &str)] = &[
     // the rows of a write, which travel as they are logged.
     ("node-api", "types expr index segment proto wal"),
     // The clients of model servers, which rank texts and turn them into vectors.
-    ("models", "types runtime"),
+    ("models", "types runtime tls"),
     // Runs jobs. A separate crate, because both the coordinator and the proxy do their work.
     ("jobs", "types runtime proto meta"),
     // The members of the cluster. What a process does with the list is decided elsewhere.
     ("members", "types proto runtime meta node-api"),
     // Who may log in, and who may do what. The proxy and the HTTP endpoints of every process ask it.
-    ("access", "types runtime proto meta"),
+    ("access", "types runtime proto meta tls"),
     // The checks that every service of the public port makes before it answers. `node-api` to
     // measure disk usage.
     ("admission", "types runtime proto meta node-api members access"),
@@ -117,7 +117,7 @@ pub const ARROWS: &[(&str, &str)] = &[
     ("fuzz", "crypto geometry spatial types disk journal wal-protocol expr index text segment proto meta wal storage \
         node-rpc log-node row-files runtime"),
     // The only crate that has root keys. `storage-s3` for the credentials of AWS.
-    ("keys", "types crypto runtime meta storage-s3"),
+    ("keys", "types crypto runtime meta storage-s3 tls"),
     // Operations: what the command line, the HTTP endpoints and a console share.
     ("stores", "*"),
     ("region", "*"),
@@ -127,14 +127,14 @@ pub const ARROWS: &[(&str, &str)] = &[
     ("changes", "*"),
     // A client of the public API, which must work with servers that are not Holdfast.
     ("client", "types proto"),
-    ("copy", "proto client"),
+    ("copy", "proto client types"),
     // Runs in the command and in the server, so it may only be a client.
     ("import", "types runtime proto row-files client"),
     ("admin", "*"),
     // The only crate that knows Kubernetes.
-    ("kubernetes", "meta meta-etcd admin"),
+    ("kubernetes", "meta meta-etcd admin tls"),
     // The only crate that knows systemd and ssh.
-    ("machines", "proto tls meta-etcd members settings admin"),
+    ("machines", "proto tls meta-etcd members settings admin storage-s3"),
     ("process", "*"),
     ("holdfast", "*"),
     // Servers for tests. They share no code with the product.

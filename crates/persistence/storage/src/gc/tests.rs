@@ -11,6 +11,7 @@ use tempfile::TempDir;
 use super::*;
 use crate::{
     FileEntry, Manifests, NextManifest, SegmentEntry, Store,
+    history::{FirstBases, History},
     manifest::sample::{SHARD, segment},
     manifests::CommitError,
     paths,
@@ -423,6 +424,36 @@ async fn metadata_that_were_bootstrapped_elsewhere_delete_nothing() {
     for seconds in [150, 400, 650] {
         let report = collector.run_once(world.now(seconds)).await.unwrap();
         assert_eq!(report.deleted, 0);
+    }
+}
+
+#[tokio::test]
+async fn young_files_go_at_once_when_the_window_releases_them() {
+    let world = World::new();
+    let first = world.commit(vec![world.upload(1).await], 0).await;
+    let history = History::new(Arc::clone(&world.manifests));
+    let base = history.present_base(None).await.unwrap();
+    history.write_base(Timestamp(1), None, &base).await.unwrap();
+    world.commit(vec![world.upload(2).await], 0).await;
+    let newest = world.commit(vec![world.upload(3).await], 0).await;
+    // A standby site leaves versions out, so only the window knows that the first files were committed.
+    let skipped = &newest.previous.as_ref().unwrap().object.path;
+    world.manifests.evict(skipped);
+    world.manifests.store().delete(skipped).await.unwrap();
+
+    let listing = history.list().await.unwrap();
+    let mut collector = world.collector();
+    let bytes: u64 = first.objects().map(|it| it.size).sum();
+    for (firsts, freed) in [
+        (FirstBases::of_all(Timestamp(1)), 0),
+        (FirstBases::default(), bytes),
+    ] {
+        let (needs, _) = history.needs(&listing, firsts).await.unwrap();
+        collector.keep_for(Arc::new(needs));
+        let reclaimed = collector
+            .run_expedited(world.now(10), &HashSet::new(), Duration::ZERO)
+            .await;
+        assert_eq!(reclaimed.unwrap().freed, freed);
     }
 }
 

@@ -156,7 +156,7 @@ impl Files {
             let version = state.version;
             let shards = state.shards();
             let base = (began >= base_due).then(|| state.date_base(session.parts.now()));
-            self.are_bases_copied &= std::mem::take(&mut state.pending).is_empty();
+            self.are_bases_copied &= !std::mem::take(&mut state.has_new_base);
             drop(state);
 
             progress.behind(Task::Files);

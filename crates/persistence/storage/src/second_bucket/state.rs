@@ -83,8 +83,8 @@ pub(super) struct State {
     noted: BTreeSet<ShardId>,
     /// Counts the changes that concern [`Self::shards`].
     pub(super) version: u64,
-    /// The manifests of single-collection bases, until the task that copies files takes them.
-    pub(super) pending: Vec<ObjectInfo>,
+    /// Whether a collection has got a base of its own since the task that copies files last looked.
+    pub(super) has_new_base: bool,
     /// Restored collections whose base is to be copied from the first store, with its timestamp. A
     /// standby site gets their definitions before their pointers.
     pub(super) awaited: BTreeMap<CollectionId, Timestamp>,
@@ -143,8 +143,6 @@ impl State {
         let keys = self.with_prefix(keys::MANIFESTS);
         let pointers = keys.iter().filter_map(|key| pointer(key)?.ok());
         self.noted.extend(pointers.map(|(shard, _)| shard));
-        // The task that copies files begins by searching the stored bases for missing manifests.
-        self.pending.clear();
         if self.is_site() {
             let recorded = events.iter().filter_map(recorded);
             self.awaited
@@ -281,11 +279,11 @@ impl State {
         if base.is_empty() {
             return;
         }
-        for (shard, manifest) in base.iter().filter_map(|key| pointer(key)?.ok()) {
+        for (shard, _) in base.iter().filter_map(|key| pointer(key)?.ok()) {
             puts.notes.push(paths::ancestor(shard, id));
             self.noted.insert(shard);
-            self.pending.push(manifest);
         }
+        self.has_new_base = true;
         base.extend(self.with_prefix(keys::CHANNELS));
         let kind = Kind::Base(Some(id));
         // A base of all collections that was begun meanwhile may lack this collection.

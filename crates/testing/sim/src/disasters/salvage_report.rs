@@ -35,7 +35,7 @@ enum Problem {
 impl Problem {
     /// Parses a problem in the line of a collection.
     fn of_rows(text: &str) -> Option<Self> {
-        if let Some((_, rest)) = text.split_once("rows belong to partition ") {
+        if let Some((_, rest)) = text.split_once(" belonged to partition ") {
             let (name, why) = rest.split_once(", which ")?;
             return Some(if why.starts_with("was") {
                 Self::DroppedPartition(name.to_owned())
