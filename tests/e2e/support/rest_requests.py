@@ -36,6 +36,7 @@ VALUES = {
     "search": [{"data": [[1, 2]], "annsField": "vector", "limit": 1}],
     "sourceRgName": "a",
     "targetRgName": "b",
+    "taskId": "1-1",
     "text": ["some words"],
     "userName": "somebody",
 }

@@ -337,23 +337,33 @@ impl CoordinatorService {
     pub(crate) async fn drop_collection(&self, name: &CollectionName) -> Result<(), Failure> {
         let now = self.hlc.next();
         let catalog = &self.parts.catalog;
-        let begun = catalog
-            .begin_drop_collection(&name.database, &name.collection, now)
-            .await?;
-        if let Some(meta) = begun {
-            tracing::info!(collection = %meta.id, name = meta.name, "collection dropped");
-            if let Err(failure) = self.clean_up(&meta).await {
-                // Clients do not see the collection any more. The clean-up is retried until it
-                // succeeds.
-                tracing::warn!(
-                    collection = %meta.id,
-                    error = %failure,
-                    "the data of a dropped collection could not be removed yet; it is tried again"
-                );
-                self.reconcile_work.wake();
-            }
+        let mut begun = None;
+        let beginning = Box::pin(async {
+            begun = catalog
+                .begin_drop_collection(&name.database, &name.collection, now)
+                .await?;
+            Ok(())
+        });
+        if !self.once(beginning).await? {
+            // An earlier attempt has dropped the collection, whose id this one does not know.
+            return self.restore.announce_lost_name(None).await;
         }
-        Ok(())
+        let Some(meta) = begun else {
+            return Ok(());
+        };
+        tracing::info!(collection = %meta.id, name = meta.name, "collection dropped");
+        // The name may be used again as soon as the drop is acknowledged.
+        let announced = self.restore.announce_lost_name(Some(meta.id)).await;
+        if let Err(failure) = self.clean_up(&meta).await {
+            // Clients do not see the collection any more. The clean-up is retried until it succeeds.
+            tracing::warn!(
+                collection = %meta.id,
+                error = %failure,
+                "the data of a dropped collection could not be removed yet; it is tried again"
+            );
+            self.reconcile_work.wake();
+        }
+        announced
     }
 
     /// The second phase of a drop. Every step can be repeated.
@@ -368,29 +378,6 @@ impl CoordinatorService {
         let deleted = manifests.delete_all(meta.id).await;
         deleted?;
         self.parts.catalog.finish_drop_collection(meta.id).await
-    }
-
-    pub(crate) async fn truncate_collection(&self, name: &CollectionName) -> Result<(), Failure> {
-        let id = self.resolve(name)?.id;
-        // Check both stores first: the first step deletes the rows, and the later steps need both.
-        self.parts.catalog.confirm(id).await?;
-        self.parts.store.check_answers().await?;
-        let truncated = self.parts.streams.truncate(id.into()).await?;
-        self.hlc.observe(truncated);
-        let changed = self.parts.catalog.update_collection(id, None, |old| {
-            let mut new = old.clone();
-            new.truncated = old.truncated.max(truncated);
-            Ok(new)
-        });
-        changed.await.map_err(|failure| {
-            let failure = with_client_name(failure, name);
-            Failure::new(
-                Code::OutcomeUnknown,
-                format!("the rows are removed, but the catalog does not say so: {failure}"),
-            )
-        })?;
-        self.announce_segments(id);
-        Ok(())
     }
 }
 

@@ -12,6 +12,7 @@
 //! | `sites`        | what it does only while its site is the primary                   |
 //! | `collections`  | DDL of databases, collections and aliases; the phases of a drop   |
 //! | `receipts`     | makes a repeated schema change take effect once                   |
+//! | `truncation`   | removes all rows of a collection, once                            |
 //! | `known_id`     | changes that are meant for a collection or database by its id     |
 //! | `properties`   | which properties are accepted, and what they mean                 |
 //! | `fields`       | DDL of fields                                                     |
@@ -81,6 +82,7 @@ mod sites;
 mod structs;
 #[cfg(test)]
 mod tests;
+mod truncation;
 mod worklist;
 
 pub use holdfast_restore::{RecoveryOptions, restore_users, users_of};

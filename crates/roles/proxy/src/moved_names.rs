@@ -18,10 +18,14 @@ use crate::{
 };
 
 /// The calls that reach rows by the name of their collection.
-const CALLS: [&str; 7] = [
+const CALLS: [&str; 11] = [
     "Search",
     "HybridSearch",
     "Query",
+    "HasNamespace",
+    "DescribeNamespace",
+    "GetNamespaceStats",
+    "ListNamespaces",
     "Insert",
     "Upsert",
     "Delete",

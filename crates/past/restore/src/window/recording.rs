@@ -1,28 +1,28 @@
 //! Writes the history: a base when shards have changed, and each definition before it changes.
 //!
-//! One clock issues the timestamps of bases and changes. A change that destroys rows is later than
-//! every acknowledged write, and stream-nodes give rows timestamps above the last change that they
-//! know.
+//! One clock issues the timestamps of bases and changes. A drop or a change of fields is later than
+//! every write that was acknowledged before it, and stream-nodes give rows timestamps above the last
+//! change that they know.
 
 use std::{collections::BTreeSet, time::Duration};
 
 use async_trait::async_trait;
-use futures::future::{join_all, try_join, try_join_all};
+use futures::future::{BoxFuture, join_all, try_join, try_join_all};
 use holdfast_meta::{ChangeRecorder, CollectionMeta, Definition, DefinitionChange, MetaError};
 use holdfast_runtime::Shutdown;
 use holdfast_storage::{
     history::{Base, Subject},
     manifests::LoadError,
 };
-use holdfast_types::{ChannelId, Coded, CollectionId, Failure, Timestamp};
+use holdfast_types::{ChannelId, Code, Coded, CollectionId, Failure, Timestamp};
 
-use crate::RestoreService;
+use crate::{RestoreService, WINDOW};
 
 /// Interval between checks of whether a base is due.
 const BASE_PERIOD: Duration = Duration::from_secs(60);
-/// How long a change waits for the timestamp of a channel. Definitions can be changed while a channel
-/// has no owner.
-const CHANNEL_WAIT: Duration = Duration::from_secs(1);
+/// How long one attempt of a change waits for the owner of a channel. Other changes wait meanwhile,
+/// so a longer take-over is left to the caller's retries.
+const CHANNEL_WAIT: Duration = Duration::from_secs(3);
 /// How long a change waits for an object store that is down.
 const STORE_WAIT: Duration = Duration::from_secs(1);
 
@@ -40,15 +40,20 @@ pub(super) struct Written {
 #[async_trait]
 impl ChangeRecorder for RestoreService {
     async fn record(&self, changes: &[DefinitionChange]) -> Result<Option<Timestamp>, Failure> {
-        let recording = Box::pin(self.record_changes(changes));
-        let recorded = self.parts.store.unless_down(STORE_WAIT, recording).await;
-        recorded.map_err(|error| match error {
-            LoadError::Storage(error) => {
-                let problem = error.to_failure().message;
-                MetaError::NotMirrored { problem }.into()
-            }
-            other => other.into(),
-        })
+        let preparing = Box::pin(async {
+            let mut written = self.window.written.lock().await;
+            let bases = self.bases_for(changes, &mut written).await?;
+            Ok((written, bases))
+        });
+        let (_written, bases) = self.unless_store_is_down(preparing).await?;
+        for change in changes {
+            self.order_after_rows(change).await?;
+        }
+        let Some(bases) = bases else {
+            return Ok(None);
+        };
+        let writing = Box::pin(self.write_changes(changes, bases));
+        self.unless_store_is_down(writing).await.map(Some)
     }
 
     fn date(&self, changes: &[DefinitionChange]) -> Timestamp {
@@ -139,11 +144,26 @@ impl RestoreService {
         drop(self.window.written.lock().await);
     }
 
-    async fn record_changes(
+    async fn unless_store_is_down<T>(
+        &self,
+        work: BoxFuture<'_, Result<T, LoadError>>,
+    ) -> Result<T, Failure> {
+        let done = self.parts.store.unless_down(STORE_WAIT, work).await;
+        done.map_err(|error| match error {
+            LoadError::Storage(error) => {
+                let problem = error.to_failure().message;
+                MetaError::NotMirrored { problem }.into()
+            }
+            other => other.into(),
+        })
+    }
+
+    /// Returns the bases to store with these changes, or `None` if no history is kept.
+    async fn bases_for(
         &self,
         changes: &[DefinitionChange],
-    ) -> Result<Option<Timestamp>, LoadError> {
-        let written = &mut *self.window.written.lock().await;
+        written: &mut Written,
+    ) -> Result<Option<Vec<(CollectionId, Base)>>, LoadError> {
         if !self.has_base(written).await? {
             let mut after = changes
                 .iter()
@@ -159,6 +179,14 @@ impl RestoreService {
         for change in changes {
             bases.extend(self.base_for(change).await?);
         }
+        Ok(Some(bases))
+    }
+
+    async fn write_changes(
+        &self,
+        changes: &[DefinitionChange],
+        bases: Vec<(CollectionId, Base)>,
+    ) -> Result<Timestamp, LoadError> {
         let history = &self.window.history;
         let ts = self.date(changes);
         let bases = bases.iter();
@@ -166,21 +194,17 @@ impl RestoreService {
         let bases: Vec<_> = bases.collect();
         let mut puts = Vec::new();
         for change in changes {
-            let subject = match change.before.as_ref().or(change.after.as_ref()) {
-                Some(Definition::Database(database)) => Subject::Database(database.id),
-                Some(Definition::Collection(meta)) => Subject::Collection(meta.id),
-                None => continue,
-            };
+            let subject = Subject::from(&change.at(ts));
             puts.push(history.write_change(ts, subject, &change.stored));
         }
         // The order of these writes does not matter: the change is made only if all succeed.
         try_join(try_join_all(bases), try_join_all(puts)).await?;
-        Ok(Some(ts))
+        Ok(ts)
     }
 
     /// Returns the base to store with a change, if it needs one. A restored collection does,
     /// because no log has its rows. So does a collection that loses rows, so that they come back
-    /// with their indexes. Advances the clock past the timestamps of those rows.
+    /// with their indexes. Advances the clock past the timestamps of restored rows.
     async fn base_for(
         &self,
         change: &DefinitionChange,
@@ -202,7 +226,6 @@ impl RestoreService {
                     Err(LoadError::Meta(MetaError::Damaged { .. })) => Base::default(),
                     base => base?,
                 };
-                self.observe_channels(old).await;
                 (old.id, base)
             }
             _ => return Ok(None),
@@ -210,8 +233,38 @@ impl RestoreService {
         Ok((!base.manifests().is_empty()).then_some((id, base)))
     }
 
+    /// Makes a drop or a change of fields later than the acknowledged writes to its collection.
+    ///
+    /// # Errors
+    /// `NotOwner`, which routers and jobs retry, if the owner of a channel does not answer.
+    async fn order_after_rows(&self, change: &DefinitionChange) -> Result<(), Failure> {
+        let Some(old) = change.before.as_ref().and_then(Definition::collection) else {
+            return Ok(());
+        };
+        let new = change.after.as_ref().and_then(Definition::collection);
+        if new.is_some_and(|new| old.schema.fields == new.schema.fields && !loses_rows(old, new)) {
+            return Ok(());
+        }
+        let Err(silent) = self.observe_channels(old).await else {
+            return Ok(());
+        };
+        let remedy = match new {
+            Some(_) => String::new(),
+            None if self.has_window(old) => {
+                format!(", or give up its past by setting its {WINDOW} to 0s")
+            }
+            // No moment of this collection can be read again. Its damage may be what keeps the channel down.
+            None => return Ok(()),
+        };
+        let name = &old.name;
+        let problem = format!(
+            "collection {name} is unchanged, because {silent}: try again when the channel has an owner{remedy}"
+        );
+        Err(Failure::new(Code::NotOwner, problem))
+    }
+
     /// Advances the clock past the timestamps of all acknowledged writes to a collection.
-    async fn observe_channels(&self, meta: &CollectionMeta) {
+    async fn observe_channels(&self, meta: &CollectionMeta) -> Result<(), String> {
         let channels: BTreeSet<ChannelId> = meta.shards.iter().copied().collect();
         let asked = channels.iter().map(|channel| {
             let point = self
@@ -224,12 +277,11 @@ impl RestoreService {
         for (point, channel) in join_all(asked).await.into_iter().zip(&channels) {
             match point {
                 Ok(Ok(point)) => self.hlc.observe(point.ts),
-                Ok(Err(_)) | Err(_) => tracing::info!(
-                    collection = %meta.id, %channel,
-                    "a channel did not answer, so a change is ordered against its rows by the clocks alone"
-                ),
+                Ok(Err(failure)) => return Err(format!("channel {channel} fails ({failure})")),
+                Err(_) => return Err(format!("channel {channel} does not answer")),
             }
         }
+        Ok(())
     }
 
     fn has_window(&self, meta: &CollectionMeta) -> bool {
