@@ -138,7 +138,6 @@ pub(super) async fn recover(cx: &Context) -> Done {
     cx.model.permit_repeats();
     cx.model.begin_salvage();
     let since = match &forks[..] {
-        [] => Some(Duration::ZERO),
         [fork] if sum_of_terms(cx) <= fork.terms_before + 1 => Some(fork.since),
         _ => None,
     };

@@ -67,7 +67,7 @@ impl Problem {
     }
 
     /// Whether the run has given a cause for the problem. `since` is a time before the fork, or `None`
-    /// if there were several forks, so that the history of one may have been replaced.
+    /// unless the model knows of exactly one: the history of another may have been replaced.
     fn has_cause(&self, cx: &Context, table: &Table, since: Option<Duration>) -> bool {
         // A restore in place drops a collection, its later fields and partitions, and moves its name.
         let is_replaced = cx
