@@ -56,13 +56,13 @@ pub const ARROWS: &[(&str, &str)] = &[
     // Maintenance of a log-node: uploads, new copies after a loss, eviction, and scrubbing. A
     // separate crate because it is a client of other log-nodes, which a log-node is not.
     ("log-maintenance", "types runtime meta journal wal-protocol log-node log-store quorum-wal"),
+    // `meta` for the pointers to manifests.
+    ("storage", "types crypto proto runtime meta"),
     // Whole clusters of the protocol under a seeded scheduler. Nothing depends on it.
     ("wal-sim", "types disk wal-protocol journal"),
     // The complete quorum log on a simulated network. Nothing depends on it.
     ("wal-turmoil", "types runtime meta wal disk journal wal-protocol log-node log-maintenance \
         log-store quorum-wal storage"),
-    // `meta` for the pointers to manifests.
-    ("storage", "types crypto proto runtime meta"),
     // The format of backups. Both the coordinator and `holdfast bootstrap` use it.
     ("backup", "types crypto proto meta storage"),
     // The rows of files, for bulk imports. A separate crate for its decoders.
