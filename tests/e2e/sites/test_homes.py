@@ -260,6 +260,19 @@ def test_changes_at_a_standby_have_all_writes_of_a_primary_whose_clock_is_ahead(
             copy.read(west)
 
 
+def test_the_lag_grows_behind_a_primary_whose_clock_is_ahead(tmp_path, request):
+    def prepare(site):
+        if site.name == "east":
+            FakeClock(site).set(3600)
+
+    with run_regions(tmp_path, request.getfixturevalue("_servers"), prepare=prepare) as regions:
+        east, west = regions.sites
+        create(east, "default")
+        regions.add_standby()
+        regions.link.cut()
+        wait_until("the lag grows", lambda: 2 < west.state().get("lag_seconds", 0) < 1800, TIMEOUT)
+
+
 def test_a_branch_has_all_writes_of_another_home_whose_clock_is_ahead(tmp_path, request):
     def prepare(site):
         if site.name == "east":

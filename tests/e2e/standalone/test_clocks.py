@@ -8,6 +8,7 @@ from backups import Operator
 from fake_clock import DAY, FakeClock, set_clocks
 from pymilvus import MilvusClient, MilvusException
 from server import wait_until
+from verdict import verdict
 from wrong_clocks import Notes, boot, timestamp_error
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(300)]
@@ -75,3 +76,19 @@ def test_a_boot_with_a_clock_that_is_ahead_loses_nothing(clock, start_server, tm
     other = start_server(name="other")
     Operator(other, tmp_path / "backups").restore("collection notes", backup)
     notes.check_reads(other)
+
+
+def test_a_backup_ages_while_timestamps_are_ahead(clock, tmp_path):
+    server = clock.server
+    boot([clock], DAY)
+    server.start()
+    Notes(server)
+    boot([clock], 0)
+    server.start()
+    assert timestamp_error(server) > DAY / 2
+    operator = Operator(server, tmp_path / "backups")
+    operator.create("ahead")
+    made = time.monotonic()
+    wait_until("the verdict names the backup", lambda: verdict(operator.run)["recovery"])
+    age = time.monotonic() - made
+    assert age <= verdict(operator.run)["recovery"]["loss_seconds"] < DAY / 2

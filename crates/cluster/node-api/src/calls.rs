@@ -35,7 +35,7 @@ pub enum Idempotency {
     NoSideEffects,
     /// Repeating the call succeeds, and changes nothing more.
     Idempotent,
-    /// The call carries a request id, by which the coordinator recognizes a repeat.
+    /// The call carries a request id, by which the receiver recognizes a repeat.
     ByRequestId,
     /// Repeating the call would fail, or do more than was asked.
     NotIdempotent,

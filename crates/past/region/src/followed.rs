@@ -26,6 +26,9 @@ pub struct Followed {
     pub pending_bytes: u64,
     /// All writes up to this timestamp are in the logs here.
     pub closed: Timestamp,
+    /// How far `closed` was ahead of this site's clock when the primary reported it. Without this
+    /// correction, timestamps that are ahead would hide as much replication lag.
+    pub timestamp_lead_ms: u64,
     /// Whether the site has fully caught up at least once since it was seeded.
     pub has_caught_up: bool,
     /// Why the site is not following at present. Empty if it is.
@@ -58,6 +61,7 @@ impl Followed {
             pending_manifests: self.pending_manifests,
             pending_bytes: self.pending_bytes,
             closed: self.closed.0,
+            timestamp_lead_ms: self.timestamp_lead_ms,
             has_caught_up: self.has_caught_up,
             problem: self.problem.clone(),
             lacks_window: self.lacks_window,
@@ -86,6 +90,7 @@ impl Followed {
             pending_manifests: wire.pending_manifests,
             pending_bytes: wire.pending_bytes,
             closed: Timestamp(wire.closed),
+            timestamp_lead_ms: wire.timestamp_lead_ms,
             has_caught_up: wire.has_caught_up,
             problem: wire.problem,
             lacks_window: wire.lacks_window,
@@ -181,6 +186,7 @@ mod tests {
             pending_manifests: 3,
             pending_bytes: 4,
             closed: Timestamp(5),
+            timestamp_lead_ms: 14,
             has_caught_up: true,
             problem: "p".to_owned(),
             is_connected: true,
@@ -192,7 +198,7 @@ mod tests {
         let golden = envelope::seal(
             "coordinator/followed/default",
             b"\x08\x01\x10\x02\x18\x03\x20\x04\x29\x05\0\0\0\0\0\0\0\x30\x01\x3a\x01p\x40\x01\
-              \x48\x09\x50\x0a\x59\x0b\0\0\0\0\0\0\0\x60\x01\x68\x01",
+              \x48\x09\x50\x0a\x59\x0b\0\0\0\0\0\0\0\x60\x01\x68\x01\x70\x0e",
         );
         let key = Followed::key("default");
         assert_eq!(followed.encode(&key), golden);

@@ -210,7 +210,8 @@ impl Region {
                 .max(self.applied(group).await)
                 .max(group.since)
                 .min(restored);
-            let lag = self.clock.unix_ms().saturating_sub(closed.unix_ms());
+            let closed_ms = closed.unix_ms().saturating_sub(followed.timestamp_lead_ms);
+            let lag = self.clock.unix_ms().saturating_sub(closed_ms);
             status.lag_seconds = Duration::from_millis(lag).as_secs_f64();
             status.lag_bytes = followed.pending_bytes;
             status.missing_past = self.missing_past(&followed);

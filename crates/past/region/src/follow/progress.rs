@@ -33,10 +33,12 @@ struct Log {
     /// The last position and timestamp that the primary reported. `None` if it does not have the
     /// channel.
     newest: Option<(Lsn, Timestamp)>,
-    /// Points whose records have not all arrived.
-    waiting: VecDeque<(Lsn, Timestamp)>,
+    /// Points whose records have not all arrived, each with the time at which it was reported.
+    waiting: VecDeque<(Lsn, Timestamp, Instant)>,
     /// All records up to this timestamp have arrived.
     closed: Timestamp,
+    /// When the primary last reported a point whose records have all arrived.
+    closed_at: Option<Instant>,
     /// The number of received records, and their total bytes.
     received: (u64, u64),
 }
@@ -103,6 +105,16 @@ impl Progress {
         reported.map(|log| log.closed).min().unwrap_or_default()
     }
 
+    /// Returns how far the closed timestamp was ahead of this site's clock when the primary
+    /// reported it. `None` until every channel has a closed timestamp.
+    fn timestamp_lead_ms(&self, now_ms: u64) -> Option<u64> {
+        let reported = self.logs.values().filter(|log| log.newest.is_some());
+        let closed_at = reported.map(|log| log.closed_at).min().flatten()?;
+        let elapsed_ms = u64::try_from(closed_at.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let reported_ms = now_ms.saturating_sub(elapsed_ms);
+        Some(self.closed().unix_ms().saturating_sub(reported_ms))
+    }
+
     /// Records that the primary's keys up to `revision` are stored.
     pub(super) fn stored(&mut self, revision: u64, watermark: Option<pb::DefinitionsWatermark>) {
         self.revision = Some(revision);
@@ -147,10 +159,11 @@ impl Progress {
         self.problem.clear();
         for point in &report.points {
             let log = self.logs.entry(ChannelId(point.channel)).or_default();
-            let point = (Lsn(point.lsn), Timestamp(point.ts));
-            log.newest = Some(point);
+            let lsn = Lsn(point.lsn);
+            let ts = Timestamp(point.ts);
+            log.newest = Some((lsn, ts));
             if log.waiting.len() < POINTS_MAX {
-                log.waiting.push_back(point);
+                log.waiting.push_back((lsn, ts, Instant::now()));
             }
         }
     }
@@ -164,10 +177,11 @@ impl Progress {
             log.received.1 += bytes;
         }
         log.end = end;
-        while let Some(&(lsn, ts)) = log.waiting.front()
+        while let Some(&(lsn, ts, reported_at)) = log.waiting.front()
             && lsn <= end
         {
             log.closed = log.closed.max(ts);
+            log.closed_at = Some(reported_at);
             log.waiting.pop_front();
         }
         if self.closed() > before {
@@ -269,6 +283,9 @@ impl Follower {
                 is_connected: progress.is_connected,
                 missed_history: missed.max(before.missed_history),
                 closed: progress.closed().max(before.closed),
+                timestamp_lead_ms: progress
+                    .timestamp_lead_ms(region.clock.unix_ms())
+                    .unwrap_or(before.timestamp_lead_ms),
                 has_caught_up: progress.has_caught_up,
                 problem,
                 ..before.clone()

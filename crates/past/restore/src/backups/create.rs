@@ -41,6 +41,7 @@ impl RestoreService {
                 .catalog
                 .record_backup(new.backup(), backup.ts, |record| {
                     record.has_everything = true;
+                    record.requested_ms = Some(claim.job().created_ms);
                 })
                 .await?;
         }

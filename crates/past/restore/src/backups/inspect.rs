@@ -93,7 +93,7 @@ impl RestoreService {
             inspected.push(InspectedBackup {
                 location: record.backup.location.clone(),
                 name: record.backup.name.clone(),
-                age_ms: now_ms.saturating_sub(record.ts.unix_ms()),
+                age_ms: now_ms.saturating_sub(record.complete_until_ms()),
                 test_age_ms: passed_ms.map(|ms| now_ms.saturating_sub(ms)),
                 problem: failure.map(|it| it.message),
                 is_unreachable,

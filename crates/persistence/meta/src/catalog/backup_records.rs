@@ -24,6 +24,17 @@ pub struct BackupRecord {
     pub passed_ms: Option<u64>,
     /// The damage that the backup's last test found, if any.
     pub damage: Option<String>,
+    /// When this server was asked to make the backup, in Unix milliseconds.
+    pub requested_ms: Option<u64>,
+}
+
+impl BackupRecord {
+    /// The time up to which the backup has every acknowledged write, in Unix milliseconds. The
+    /// backup's timestamp alone does not tell, because timestamps may be ahead of the clock.
+    #[must_use]
+    pub fn complete_until_ms(&self) -> u64 {
+        self.ts.unix_ms().min(self.requested_ms.unwrap_or(u64::MAX))
+    }
 }
 
 fn key_of(ts: Timestamp) -> String {
@@ -65,6 +76,7 @@ impl Catalog {
                     has_everything: false,
                     passed_ms: None,
                     damage: None,
+                    requested_ms: None,
                 },
             };
             change(&mut record);

@@ -122,6 +122,7 @@ impl Stored for BackupRecord {
             has_everything: self.has_everything,
             passed_ms: self.passed_ms.unwrap_or(0),
             damage: self.damage.clone(),
+            requested_ms: self.requested_ms,
         }
     }
 
@@ -135,6 +136,7 @@ impl Stored for BackupRecord {
             has_everything: wire.has_everything,
             passed_ms: (wire.passed_ms > 0).then_some(wire.passed_ms),
             damage: wire.damage,
+            requested_ms: wire.requested_ms,
         })
     }
 }
