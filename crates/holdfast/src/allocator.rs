@@ -51,7 +51,8 @@ pub(crate) async fn watch(budget: Arc<MemoryBudget>) {
             continue;
         };
         let is_at_rest = resident < budget.total() / 2 && resident.abs_diff(before) < BYTES_MIN / 8;
-        (periods, before) = (if is_at_rest { PERIODS_AT_REST } else { 1 }, resident);
+        periods = if is_at_rest { PERIODS_AT_REST } else { 1 };
+        before = resident;
         if trimming.is_due(resident, budget.used_total(), budget.total()) {
             let left = tokio::task::spawn_blocking(trim).await.ok().flatten();
             trimming.done(left.unwrap_or(resident), budget.used_total());
@@ -83,7 +84,8 @@ impl Trimming {
     }
 
     fn done(&mut self, resident: u64, counted: u64) {
-        (self.overhead, self.periods) = (resident.saturating_sub(counted), 0);
+        self.overhead = resident.saturating_sub(counted);
+        self.periods = 0;
     }
 }
 

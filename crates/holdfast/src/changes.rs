@@ -103,7 +103,8 @@ pub(crate) async fn run(server: &RemoteFlags, flags: ChangesFlags) -> anyhow::Re
         if is_last {
             return Ok(());
         }
-        (request.from, answered) = (Some(From::Cursor(batch.cursor)), Some(Instant::now()));
+        request.from = Some(From::Cursor(batch.cursor));
+        answered = Some(Instant::now());
     }
 }
 

@@ -99,7 +99,8 @@ impl Attempts {
         now: Instant,
     ) -> Result<Retry, Failure> {
         if answered > self.since {
-            (self.since, self.refused) = (answered, 0);
+            self.since = answered;
+            self.refused = 0;
         }
         let growing = |before: u32| Backoff::new(PAUSE_MIN, PAUSE_MAX).pause_after(before);
         let (pause, divides) = match cause {

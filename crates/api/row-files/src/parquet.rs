@@ -195,7 +195,8 @@ fn spans(metadata: &ParquetMetaData) -> Vec<(Range<usize>, Range<u64>)> {
         let end = start + group.num_rows().unsigned_abs();
         match spans.last_mut() {
             Some((groups, rows)) if rows.end - rows.start < BATCH_ROWS as u64 => {
-                (groups.end, rows.end) = (at + 1, end);
+                groups.end = at + 1;
+                rows.end = end;
             }
             _ => spans.push((at..at + 1, start..end)),
         }

@@ -139,7 +139,8 @@ pub fn groups(names: &[&str]) -> Vec<Range<usize>> {
                 _ => groups.push(at..at + 1),
             }
             fields.insert(field);
-            (at, last_folder) = (at + 1, folder);
+            at += 1;
+            last_folder = folder;
         }
     }
     groups

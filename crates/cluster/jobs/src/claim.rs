@@ -228,7 +228,8 @@ impl Claim {
         let Some(job) = claimed.await?.filter(|job| !job.has_ended()) else {
             return Ok(false);
         };
-        (self.job, self.is_counted) = (job, true);
+        self.job = job;
+        self.is_counted = true;
         Ok(true)
     }
 
@@ -282,7 +283,8 @@ impl Claim {
         let ended = self.save_patiently(|job| {
             (job.state, job.ended_ms) = (state.clone(), Some(now_ms));
             if state == JobState::Completed {
-                (job.percent, job.report_parts) = (100, report_parts);
+                job.percent = 100;
+                job.report_parts = report_parts;
             }
         });
         let job = ended.await?;

@@ -236,7 +236,9 @@ impl<S: Sessions + 'static> ElectionParticipant<S> {
             };
             match self.is_alive(&active).await {
                 Some(true) => {
-                    (misses, pause, answered) = (0, CHECK_AFTER_ANSWER, Some(active.clone()));
+                    misses = 0;
+                    pause = CHECK_AFTER_ANSWER;
+                    answered = Some(active.clone());
                 }
                 Some(false) => {
                     misses += 1;
@@ -253,7 +255,8 @@ impl<S: Sessions + 'static> ElectionParticipant<S> {
             if misses < MISSES_MAX {
                 continue;
             }
-            (misses, answered) = (0, None);
+            misses = 0;
+            answered = None;
             let gone = Expect::Value(active.value());
             let txn = Txn::new().expect(COORDINATOR, gone).delete(COORDINATOR);
             match self.store.txn(txn).await {

@@ -190,7 +190,9 @@ impl IdentityFile {
             write_all_at(&*self.file, &encode(&identity, phase, newest), copy * BLOCK)?;
             self.file.sync()?;
         }
-        (self.identity, self.phase, self.newest) = (identity, phase, newest);
+        self.identity = identity;
+        self.phase = phase;
+        self.newest = newest;
         Ok(())
     }
 }

@@ -229,7 +229,8 @@ impl Footer {
             if !follows || first < next_first || (blocks.is_empty() && first != next_first) {
                 return wrong("its index contradicts itself");
             }
-            (next_at, next_first) = (range.end, first.next());
+            next_at = range.end;
+            next_first = first.next();
             blocks.push(BlockPlace {
                 first,
                 range,

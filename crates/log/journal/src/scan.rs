@@ -121,7 +121,8 @@ pub(crate) fn walk(
                         end.unrepeated = found.control.then_some((at, found));
                         end.at += found.span();
                         end.next_seq += 1;
-                        (end.link, link_known) = (found.link(crc), true);
+                        end.link = found.link(crc);
+                        link_known = true;
                         sink(Item::Batch(Batch {
                             at,
                             header: found,
@@ -146,19 +147,23 @@ pub(crate) fn walk(
         // damage, not a torn write.
         let cut = file.len < file.header.capacity && (torn || end.at + BLOCK > file.len);
         if later.is_none() && durable < seq && !cut {
-            (end.torn, end.beyond) = (torn, beyond);
+            end.torn = torn;
+            end.beyond = beyond;
             break;
         }
         end.unrepeated = None;
         let bad = damaged(file, &end, readable, later.as_ref(), durable);
         match later {
             Some((at, next)) => {
-                (end.at, end.next_seq) = (at, next.seq);
-                (end.link, link_known) = (next.previous, false);
+                end.at = at;
+                end.next_seq = next.seq;
+                end.link = next.previous;
+                link_known = false;
                 sink(Item::Damaged(bad))?;
             }
             None => {
-                (end.at, end.next_seq) = (bad.until, bad.last_seq + 1);
+                end.at = bad.until;
+                end.next_seq = bad.last_seq + 1;
                 sink(Item::Damaged(bad))?;
                 break;
             }

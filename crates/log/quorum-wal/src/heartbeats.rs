@@ -102,7 +102,8 @@ impl Writers {
             ticks.tick().await;
             let mut nonce = Heartbeat::ONE_WAY;
             if asked_at.elapsed() >= answer_every {
-                (nonce, asked_at) = (ANSWERED, Instant::now());
+                nonce = ANSWERED;
+                asked_at = Instant::now();
             }
             let mut round = Round::new();
             for writer in self.all() {

@@ -233,7 +233,8 @@ impl Task {
             return;
         }
         let now = self.now();
-        (self.mode, self.next_tick) = (Mode::Polling { since: now }, now);
+        self.mode = Mode::Polling { since: now };
+        self.next_tick = now;
         // A longer silence would have been reported earlier.
         let heard = now.saturating_sub(self.reported_silence());
         for watched in self.logs.values_mut().filter(|w| w.last_heard < heard) {
@@ -372,7 +373,8 @@ impl Task {
             self.ask(questions, Detail::Writer);
             self.check_writers(now);
         } else {
-            (self.mode, self.next_tick) = (Mode::Waiting, now + RENEW_AFTER);
+            self.mode = Mode::Waiting;
+            self.next_tick = now + RENEW_AFTER;
             self.ask(questions, Detail::WriterAfterSilence(silence));
         }
     }

@@ -163,7 +163,8 @@ impl Remains<'_> {
                 _ => SegmentState::Sealed { end },
             };
             view.segments.insert(segment, descriptor(known, state));
-            (at, first) = (segment, known.first);
+            at = segment;
+            first = known.first;
         }
     }
 

@@ -118,7 +118,8 @@ impl AdminService {
 
     async fn count(&self, count: &mut RowCount, meta: &Arc<CollectionMeta>, may_query: bool) {
         if let Ok(Some(rows)) = Box::pin(self.proxy.live_rows(meta, None, may_query)).await {
-            (count.rows, count.is_exact) = (Some(rows), true);
+            count.rows = Some(rows);
+            count.is_exact = true;
         }
     }
 }

@@ -51,7 +51,8 @@ impl Log {
             // Not for a cursor that still skips records by timestamp: it would skip those of the
             // new term too.
             Some(shared) if position.changed <= shared && cursor.since == 0 => {
-                (position.lsn, position.ts) = (shared, 0);
+                position.lsn = shared;
+                position.ts = 0;
             }
             lost => is_suspect = lost.is_some(),
         }

@@ -70,7 +70,8 @@ impl Definitions {
         let mut later = self.later.iter();
         if let Some(last) = later.position(|it| it.meta.is_some() && is_known(it.meta.as_deref())) {
             for change in self.later.drain(..=last) {
-                (cursor.defined, self.current) = (change.ts.0, change.meta);
+                cursor.defined = change.ts.0;
+                self.current = change.meta;
             }
         }
     }
@@ -141,7 +142,8 @@ impl Merge<'_> {
                 delivered = self.deliver(channel, &change, next.delivered).await?;
                 log.position.changed = lsn.0;
             }
-            (log.position.lsn, log.position.ts) = (lsn.0, ts.0);
+            log.position.lsn = lsn.0;
+            log.position.ts = ts.0;
             log.position.delivered = delivered.unwrap_or(0);
             if delivered.is_some() {
                 break false;
@@ -175,7 +177,8 @@ impl Merge<'_> {
             if !change.differences.is_empty() {
                 self.push(events::definition(change.ts, meta, &change.differences));
             }
-            (self.cursor.defined, self.cursor.fingerprint) = (change.ts.0, fingerprint(meta));
+            self.cursor.defined = change.ts.0;
+            self.cursor.fingerprint = fingerprint(meta);
             self.definitions.current = change.meta;
         }
     }

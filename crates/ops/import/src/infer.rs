@@ -235,7 +235,8 @@ impl Draft<'_> {
         let options = self.options;
         if options.key.is_some() || options.generate_key {
             for field in &mut self.schema.fields {
-                (field.is_primary_key, field.auto_id) = (false, false);
+                field.is_primary_key = false;
+                field.auto_id = false;
             }
         }
         if self.schema.fields.iter().any(|it| it.is_primary_key) {
@@ -247,13 +248,15 @@ impl Draft<'_> {
         };
         if let Some(column) = chosen {
             let key = self.field_of(&column)?;
-            (key.is_primary_key, key.nullable) = (true, false);
+            key.is_primary_key = true;
+            key.nullable = false;
             return Ok(());
         }
         let name = Some(self.free_name("id", "")).filter(|it| it == "id");
         let name = name.unwrap_or_else(|| self.free_name("row_id", ""));
         let mut key = field(name, &DataType::Int64);
-        (key.is_primary_key, key.auto_id) = (true, true);
+        key.is_primary_key = true;
+        key.auto_id = true;
         self.schema.fields.insert(0, key);
         Ok(())
     }

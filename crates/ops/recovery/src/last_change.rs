@@ -234,7 +234,8 @@ impl LastChangeFile {
             };
             let newest = opened.last.as_ref().map_or(0, |last| last.mark.revision);
             if seen.mark.revision > newest {
-                (opened.last, opened.next) = (Some(seen), 1 - slot);
+                opened.last = Some(seen);
+                opened.next = 1 - slot;
             }
         }
         Ok(opened)
@@ -261,7 +262,8 @@ impl LastChangeFile {
         slot.resize(SLOT, 0);
         write_all_at(&*self.file, &slot, (self.next * SLOT) as u64)?;
         self.file.sync()?;
-        (self.last, self.next) = (Some(seen), 1 - self.next);
+        self.last = Some(seen);
+        self.next = 1 - self.next;
         Ok(())
     }
 

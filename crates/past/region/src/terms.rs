@@ -93,7 +93,9 @@ pub(crate) async fn store(
         if group.term != next.term {
             group.freshness = next.freshness;
         }
-        (group.term, group.primary, group.since) = (next.term, next.primary, next.since);
+        group.term = next.term;
+        group.primary = next.primary;
+        group.since = next.since;
         group.forks.clone_from(&next.forks);
         group.phase = next.phase;
         group.failover.clone_from(&next.failover);

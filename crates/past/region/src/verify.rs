@@ -213,7 +213,9 @@ async fn compare(sites: &[&dyn Site]) -> Result<Verified, Failure> {
     for other in &sites[1..] {
         let pair = [sites[0], *other];
         let here = compare_definitions(pair, &mut verified.differences).await?;
-        (verified.definitions, verified.collections, verified.rows) = (here.hashes.len(), 0, 0);
+        verified.definitions = here.hashes.len();
+        verified.collections = 0;
+        verified.rows = 0;
         for (id, name) in &here.collections {
             compare_collection(pair, (*id, name), at, &mut verified).await?;
         }

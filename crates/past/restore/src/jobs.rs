@@ -240,7 +240,8 @@ pub(crate) async fn save_progress(claim: &Claim, progress: &Progress) -> Failure
     loop {
         tokio::time::sleep(SAVE_PERIOD).await;
         let now = progress.now();
-        (saved.elapsed, unsaved) = (now.elapsed, unsaved + 1);
+        saved.elapsed = now.elapsed;
+        unsaved += 1;
         if saved == now && unsaved < PERIODS_UNSAVED_MAX {
             continue;
         }

@@ -150,7 +150,9 @@ impl CollectionMeta {
     /// after its copy began.
     #[must_use]
     pub fn published_at(mut self, ts: Timestamp) -> Self {
-        (self.created, self.updated, self.redefined) = (ts, ts, ts);
+        self.created = ts;
+        self.updated = ts;
+        self.redefined = ts;
         self
     }
 

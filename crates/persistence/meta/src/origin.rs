@@ -76,7 +76,8 @@ impl Origin {
     /// Fences a group of the source, so that this server does not follow it until it has salvaged
     /// its records after [`Self::positions`] and was seeded.
     pub fn fence(&self, group: &mut Group) {
-        (group.phase, group.freshness) = (Phase::Fenced, Freshness::Stale);
+        group.phase = Phase::Fenced;
+        group.freshness = Freshness::Stale;
         group.failover.diverged.get_or_insert_with(|| Fork {
             term: group.term,
             positions: self.positions.clone(),
@@ -111,7 +112,8 @@ impl Topology {
         }
         for group in &mut alone.groups {
             group.primary = self.me;
-            (group.phase, group.freshness) = (Phase::Active, Freshness::Current);
+            group.phase = Phase::Active;
+            group.freshness = Freshness::Current;
             group.failover = Failover {
                 generation: group.failover.generation + 1,
                 ..Failover::default()

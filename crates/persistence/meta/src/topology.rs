@@ -488,7 +488,8 @@ mod tests {
         for term in 1..=3 {
             for me in (0..SITES_MAX).map(SiteId) {
                 let mut topology = Topology::alone(Site::default());
-                (topology.me, topology.groups[0].term) = (me, term);
+                topology.me = me;
+                topology.groups[0].term = term;
                 epochs.push(topology.first_epoch(&topology.groups[0]).0);
             }
         }

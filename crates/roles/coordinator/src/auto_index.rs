@@ -181,7 +181,8 @@ impl CoordinatorService {
             .saturating_mul(RESTART_PERIODS);
         let (memory, seen) = &mut self.auto_index.lock().memory;
         if present >= *memory || now.saturating_sub(*seen) >= patience {
-            (*memory, *seen) = (present, now);
+            *memory = present;
+            *seen = now;
         }
         (*memory, budgets.len() as u64)
     }

@@ -311,7 +311,8 @@ fn pack(
                 is_cut: is_cut && !is_full && !outgrows,
                 is_complete: is_complete && bytes >= bytes_max / 2,
             });
-            (bytes, rows) = (0, 0);
+            bytes = 0;
+            rows = 0;
             sparse.fill(0);
         }
         for (all, more) in sparse.iter_mut().zip(&candidate.sparse_bytes) {

@@ -112,7 +112,8 @@ pub(crate) fn alter_struct(
         )));
     }
     alter_params(&mut like_field, &own)?;
-    (parent.description, parent.type_params) = (like_field.description, like_field.type_params);
+    parent.description = like_field.description;
+    parent.type_params = like_field.type_params;
     if parent.type_params.iter().any(|(key, _)| is_capacity(key)) {
         alter(&mut parent.type_params, &capacity);
     }

@@ -39,7 +39,8 @@ impl Positions {
     fn add(&mut self, lsn: Lsn) {
         if lsn > self.last {
             if std::mem::take(&mut self.is_cut) {
-                (self.earlier, self.first) = (self.last, lsn);
+                self.earlier = self.last;
+                self.first = lsn;
             }
             self.last = lsn;
         } else if lsn < self.first {

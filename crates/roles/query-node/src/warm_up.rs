@@ -52,7 +52,9 @@ impl WarmUp {
 
     /// Gives up the shard's part of the cache, and forgets why it could not be loaded.
     pub(crate) fn release(&mut self) {
-        (self.claim, self.overflow, self.failure) = (None, None, None);
+        self.claim = None;
+        self.overflow = None;
+        self.failure = None;
     }
 
     pub(crate) fn is_prewarmed(&self) -> bool {
@@ -225,7 +227,8 @@ impl Node {
             let mut state = shard.warm_up.lock();
             match outcome {
                 Ok(true) => {
-                    (state.is_pending, state.failure) = (false, None);
+                    state.is_pending = false;
+                    state.failure = None;
                     state.failures = 0;
                 }
                 Ok(false) => state.is_due = true,

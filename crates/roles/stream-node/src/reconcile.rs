@@ -120,7 +120,8 @@ impl StreamNodeService {
                 Assignment::Own if is_settled => Target::Owner,
                 Assignment::TakeOver { is_urgent: true } if is_hot => Target::Owner,
                 Assignment::TakeOver { is_urgent: false } if is_hot && may_rebalance => {
-                    (may_rebalance, rebalanced) = (false, true);
+                    may_rebalance = false;
+                    rebalanced = true;
                     Target::Owner
                 }
                 Assignment::Own | Assignment::TakeOver { .. } | Assignment::StandBy => {

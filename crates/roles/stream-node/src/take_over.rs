@@ -268,7 +268,8 @@ impl<'n> Stopwatch<'n> {
         let now = self.node.components.clock.monotonic();
         let took = now.saturating_sub(self.at);
         self.laps[self.done] = took;
-        (self.at, self.done) = (now, self.done + 1);
+        self.at = now;
+        self.done += 1;
         metrics::took_over(phase, took.as_secs_f64());
     }
 }

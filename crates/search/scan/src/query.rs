@@ -223,7 +223,8 @@ fn next_step(sizes: impl Iterator<Item = u64>, step_bytes: u64) -> (u64, u64) {
         if count > 0 && (count + 1) * bytes > step_bytes {
             break;
         }
-        (count, largest) = (count + 1, bytes);
+        count += 1;
+        largest = bytes;
     }
     (count, largest)
 }

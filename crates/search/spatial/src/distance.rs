@@ -124,7 +124,8 @@ pub(crate) fn windows([longitude, latitude]: [f64; 2], metres: f64) -> Option<Ve
         };
         let mut below = everything;
         let mut above = everything;
-        (below.max[axis], above.min[axis]) = (-end.next_up(), end.next_up());
+        below.max[axis] = -end.next_up();
+        above.min[axis] = end.next_up();
         windows.extend([below, above]);
     }
     Some(windows)

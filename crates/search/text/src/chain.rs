@@ -132,7 +132,8 @@ impl Tokenizer for Chain {
                     Some(stop),
                     each,
                 );
-                (len, stays) = (found, sequence.stays);
+                len = found;
+                stays = sequence.stays;
             }
             for token in tokens[next..next + len].iter_mut().filter(|_| stays) {
                 pass(&self.filters[at..], token, Some(stop), each);
@@ -221,7 +222,8 @@ fn derive(
         token.form = form.max(derived.form);
         pass(later, token, stop, each);
     }
-    (token.part, token.form) = (part, form);
+    token.part = part;
+    token.form = form;
 }
 
 /// Passes on the synonyms of a token.

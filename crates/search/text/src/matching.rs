@@ -199,7 +199,8 @@ impl TextQuery {
         let mut low = 0;
         let mut high = 0_u32;
         while high < u32::MAX && !is_enough(high) {
-            (low, high) = (high + 1, high.saturating_mul(2).max(1));
+            low = high + 1;
+            high = high.saturating_mul(2).max(1);
         }
         while low < high {
             let middle = low + (high - low) / 2;

@@ -126,7 +126,8 @@ impl<'a> Output<'a> {
     /// Emits a shorter word that lies within the next word, at that word's position.
     fn within(&mut self, bytes: Range<usize>, part: Part) {
         self.set(bytes, Kind::Word, self.position, 1);
-        (self.token.part, self.token.form) = (part, Form::Within);
+        self.token.part = part;
+        self.token.form = Form::Within;
         (self.each)(&mut self.token);
     }
 
@@ -140,9 +141,13 @@ impl<'a> Output<'a> {
         // Everything fits, because a text has at most 1 MiB.
         let small = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
         let token = &mut self.token;
-        (token.start, token.end) = (small(bytes.start), small(bytes.end));
-        (token.position, token.position_length) = (small(position), small(position_length));
-        (token.kind, token.part, token.form) = (kind, Part::default(), Form::Written);
+        token.start = small(bytes.start);
+        token.end = small(bytes.end);
+        token.position = small(position);
+        token.position_length = small(position_length);
+        token.kind = kind;
+        token.part = Part::default();
+        token.form = Form::Written;
         let term = &mut token.text;
         term.clear();
         term.push_str(&self.text[bytes]);

@@ -188,7 +188,8 @@ impl WatchStream {
             }
             let size = kv.key.len() + kv.value.len();
             if watch.wants_fragments && bytes > 0 && bytes + size > REQUEST_BYTES_MAX {
-                (response.fragment, bytes) = (true, 0);
+                response.fragment = true;
+                bytes = 0;
                 self.send(state, id, mem::take(&mut response));
             }
             bytes += size;

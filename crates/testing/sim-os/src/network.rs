@@ -366,7 +366,8 @@ impl Kernel {
             _ => return None,
         }
         let socket = self.socket(fd).ok()?;
-        (socket.owner, socket.state) = (owner, State::Connected);
+        socket.owner = owner;
+        socket.state = State::Connected;
         self.notify(listener_fd);
         Some(())
     }

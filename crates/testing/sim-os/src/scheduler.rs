@@ -72,7 +72,9 @@ pub(crate) fn block(wait: Wait, deadline: Option<Duration>) -> bool {
         kernel.waiters.entry(wait).or_default().push_back(id);
         let timeout = deadline.map(|at| kernel.run_after(at, id));
         let thread = &mut kernel.threads[id];
-        (thread.wait, thread.timeout, thread.was_woken) = (Some(wait), timeout, false);
+        thread.wait = Some(wait);
+        thread.timeout = timeout;
+        thread.was_woken = false;
         let next = kernel.next_thread();
         (next != id).then(|| [id, next].map(|id| Arc::clone(&kernel.threads[id].turn)))
     });

@@ -121,7 +121,9 @@ pub fn shrink(
         };
         let tried = run_child(program, &smaller)?;
         if invariant(&tried) == invariant(&report) {
-            (kept, case, report) = (rest, smaller, tried);
+            kept = rest;
+            case = smaller;
+            report = tried;
         } else if group.len() > 1 {
             groups.extend([group.split_off(group.len() / 2), group]);
         }

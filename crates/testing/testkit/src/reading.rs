@@ -77,7 +77,8 @@ impl Nodes {
             // Replaced versions linger only briefly here, so each commit may end a slow read.
             let commits: u64 = view.shards.iter().map(|shard| shard.version.0).sum();
             if commits > commits_seen {
-                (tries, commits_seen) = (0, commits);
+                tries = 0;
+                commits_seen = commits;
             }
             match self.read_view(ts, &view).await {
                 Err(failure) if tries < 10 && can_retry(guarantee, &failure) => tries += 1,

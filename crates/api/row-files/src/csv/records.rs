@@ -96,7 +96,8 @@ impl<R: BufRead> Records<R> {
     pub(super) fn read(&mut self, record: &mut Record) -> io::Result<bool> {
         record.bytes.clear();
         record.ends.clear();
-        (record.line, record.is_spaced) = (self.line, false);
+        record.line = self.line;
+        record.is_spaced = false;
         let mut state = State::Before;
         let mut opened = 0;
         loop {
@@ -134,7 +135,8 @@ impl<R: BufRead> Records<R> {
                     State::Before if ends_line && record.ends.is_empty() => record.line = self.line,
                     _ if ends_line || byte == self.separator => {
                         record.end_value(state)?;
-                        (state, is_whole) = (State::Before, ends_line);
+                        state = State::Before;
+                        is_whole = ends_line;
                     }
                     State::Quote | State::Closed if byte == b' ' => state = State::Closed,
                     State::Quote | State::Closed => {

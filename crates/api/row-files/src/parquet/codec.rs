@@ -101,7 +101,8 @@ fn lz4_of_hadoop(mut packed: &[u8], mut out: &mut [u8]) -> io::Result<()> {
         let (block, rest) = rest.split_at_checked(compressed).ok_or_else(size)?;
         let (filled, left) = out.split_at_mut_checked(whole).ok_or_else(size)?;
         lz4(block, filled)?;
-        (packed, out) = (rest, left);
+        packed = rest;
+        out = left;
     }
     let is_whole = packed.is_empty() && out.is_empty();
     is_whole.then_some(()).ok_or_else(size)

@@ -59,7 +59,8 @@ impl EncodedColumn {
             })?;
         let valid = std::mem::take(&mut piece.valid_data);
         if self.pieces.is_empty() {
-            (self.head, self.place) = (piece, place);
+            self.head = piece;
+            self.place = place;
         } else if self.place != place {
             let name = &piece.field_name;
             return Err(Failure::internal(format!(

@@ -102,7 +102,8 @@ fn only_member(value: &str) -> Option<(Cow<'_, str>, &str)> {
     let mut last = None;
     let mut count = 0;
     let read = each_member::<serde_json::Error>(value, |key, value| {
-        (last, count) = (Some((key, value)), count + 1);
+        last = Some((key, value));
+        count += 1;
         Ok(())
     });
     last.filter(|_| read.is_ok() && count == 1)

@@ -146,7 +146,9 @@ fn regular_expressions_functions_and_bits_arrive() {
     schema.fields.push(text);
     let mut set = vec![0; 64];
     set[..8].copy_from_slice(b"MBF1\x01\0\x01\0");
-    (set[24], set[28], set[40]) = (1, 1, 7);
+    set[24] = 1;
+    set[28] = 1;
+    set[40] = 7;
     let blobs = holdfast_expr::Blobs::from([("set".to_owned(), set.into())]);
     let text = r"a_text !~ '^a\d%' and starts_with('ab', a_text) and bloom_match(id, {set})
         and (id << 1 >> 2 & 3 | ~id) == 4 and random_sample(0.25)";

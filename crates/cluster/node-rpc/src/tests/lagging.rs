@@ -164,7 +164,8 @@ async fn rows_are_read_and_written_although_a_change_of_another_collection_never
     let queries = remote.query_node(&process.address());
     let mut write = samples::write();
     let mut search = samples::search();
-    (write.collection, search.view.collection) = (collection, collection);
+    write.collection = collection;
+    search.view.collection = collection;
     in_time(streams.write(write.clone())).await.unwrap();
     let point = streams.read_point(collection.into(), Guarantee::Strong);
     in_time(point).await.unwrap();

@@ -293,7 +293,8 @@ impl StreamRouter {
                 ts: point.ts,
             };
             let complete = self.standbys.complete_upto(*id, applied)?;
-            (ts, newest) = (ts.min(complete), newest.max(complete));
+            ts = ts.min(complete);
+            newest = newest.max(complete);
             is_last_record = channels.len() == 1 && point.ts > Timestamp::ZERO;
             shards.extend_from_slice(&point.shards);
         }

@@ -108,7 +108,8 @@ impl Recoverer {
             RecoverEvent::Txn { id, outcome } => self.txn(id, outcome, now, &mut actions),
             RecoverEvent::Reply { from, reply } => self.reply(&from, reply, now, &mut actions),
             RecoverEvent::Nodes(nodes, lost_disks) => {
-                (self.nodes, self.lost_disks) = (nodes, lost_disks);
+                self.nodes = nodes;
+                self.lost_disks = lost_disks;
                 self.proceed(now, &mut actions);
             }
             RecoverEvent::Tick => self.tick(now, &mut actions),

@@ -133,7 +133,8 @@ impl Target {
         let mut quorum = self.copies.quorum;
         let mut zones = self.copies.zones;
         if !kept(Rule::AckCopies) {
-            (quorum, zones) = (1, 1);
+            quorum = 1;
+            zones = 1;
         }
         if !kept(Rule::AckSpansZones) {
             zones = 1;

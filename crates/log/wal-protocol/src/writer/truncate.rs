@@ -65,7 +65,8 @@ impl Writer {
         let copies = self.current.copies.clone();
         let mut target = Target::new(segment, self.committed.next(), copies, now);
         for (new, old) in target.peers.iter_mut().zip(&self.current.peers) {
-            (new.full, new.excluded) = (old.full, old.excluded);
+            new.full = old.full;
+            new.excluded = old.excluded;
         }
         self.last_roll = now;
         self.roll = Some(Roll::truncating(target, self.committed));

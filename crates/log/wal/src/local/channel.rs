@@ -276,7 +276,8 @@ impl Channel {
         } else if renewal.last != Some(committed)
             && renewal.began.elapsed() >= self.options.file_age_max
         {
-            (renewal.began, renewal.is_waiting) = (Instant::now(), false);
+            renewal.began = Instant::now();
+            renewal.is_waiting = false;
             let stopped = self.files.stop_recycling();
             self.request_spare();
             stopped?;

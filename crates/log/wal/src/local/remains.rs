@@ -51,7 +51,8 @@ impl LocalWal {
                         failed("begin a log in", &dir)(source)
                     }
                 })?;
-                (remains.before, remains.last) = (covered, covered);
+                remains.before = covered;
+                remains.last = covered;
             }
             Ok(remains)
         })

@@ -71,7 +71,8 @@ pub(super) fn encrypt(
     let tag = match &plain.body {
         Some(Body::Write(write)) => {
             message.collection = write.collection;
-            (message.client, message.sequence) = (write.client, write.sequence);
+            message.client = write.client;
+            message.sequence = write.sequence;
             for part in &write.parts {
                 shards.insert(part.shard);
                 partitions.extend((!part.rows.is_empty()).then_some(part.partition));
@@ -84,7 +85,8 @@ pub(super) fn encrypt(
         }
         Some(Body::Import(import)) => {
             message.collection = import.collection;
-            (message.client, message.sequence) = (import.client, import.sequence);
+            message.client = import.client;
+            message.sequence = import.sequence;
             for part in &import.parts {
                 shards.insert(part.shard);
                 partitions.insert(part.partition);

@@ -264,7 +264,9 @@ async fn collect_disks(
         );
         if said != now {
             say(&now);
-            (said, changed, has_advised) = (now, Instant::now(), false);
+            said = now;
+            changed = Instant::now();
+            has_advised = false;
         }
         let quiet = changed.elapsed();
         let is_nobody_awaited = inventory.awaited.is_empty();

@@ -145,7 +145,8 @@ impl Logs<'_> {
         if let Some(replay) = Replay::plan(recovered, id, &archive, used).await? {
             if !left.has_end && replay.has_more_than(&left) {
                 view = archived::make_log(self.objects, id, &replay, &mut next).await?;
-                (shared, left) = (replay.shared, replay.remains);
+                shared = replay.shared;
+                left = replay.remains;
             } else if replay.shared <= shared {
                 // Disks report only positions. The archive has their records, except for the newest.
                 left.imported.extend(replay.remains.imported);

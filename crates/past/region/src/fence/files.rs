@@ -100,7 +100,8 @@ impl Fence {
                     } else if now > advanced + STALL_MAX {
                         break "it makes no progress".to_owned();
                     }
-                    (request.is_poll, failures) = (true, 0);
+                    request.is_poll = true;
+                    failures = 0;
                 }
                 Err(_) if request.is_poll && failures < FAILURES_MAX => failures += 1,
                 Err(failure) => break failure.message,

@@ -70,7 +70,8 @@ impl Follower {
             };
             let bytes = fresh.iter().map(|segment| segment.bytes).sum();
             if bytes >= most {
-                (largest, most) = (Some(meta), bytes);
+                largest = Some(meta);
+                most = bytes;
             }
         }
         let Some(meta) = largest else {

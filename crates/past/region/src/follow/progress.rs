@@ -130,7 +130,8 @@ impl Progress {
         if let Some(revision) = self.revision {
             let stored = (followed.term == term).then_some(followed.watermark);
             followed.watermark = self.watermark.or(stored).unwrap_or_default();
-            (followed.term, followed.revision) = (term, revision);
+            followed.term = term;
+            followed.revision = revision;
         }
     }
 

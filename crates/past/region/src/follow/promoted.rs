@@ -71,7 +71,8 @@ impl Region {
             .await
             .into_iter()
             .collect::<Result<(), _>>()?;
-        (followed.lacks_window, followed.lacks_snapshots) = (false, false);
+        followed.lacks_window = false;
+        followed.lacks_snapshots = false;
         followed.store(&*self.meta, &group.name).await
     }
 

@@ -137,7 +137,8 @@ impl Copier {
         // A later base may cover records that this site never gets.
         wanted.retain(|entry| entry.ts <= until.max(closed.unwrap_or_default()));
         let (objects, since) = self.read_history(&wanted).await?;
-        (past.objects, past.complete_since) = (objects, since.max(theirs.since).0);
+        past.objects = objects;
+        past.complete_since = since.max(theirs.since).0;
         for log in logs {
             let shared = self.shared_records(log).await?;
             past.shared.insert(log.channel, shared.0);

@@ -91,7 +91,8 @@ impl<'r> Pages<'r> {
             let found = query.run(proxy.pool(), vec![Arc::clone(&segment)]).await?;
             check_intact(&segment)?;
             if found.is_empty() {
-                (self.open, self.spec.after) = (None, None);
+                self.open = None;
+                self.spec.after = None;
                 continue;
             }
             self.spec.after = found.last_key()?;

@@ -188,7 +188,8 @@ impl Saver<'_> {
     /// Writes the salvage's record files, replacing those of an earlier call.
     async fn save_rows(&mut self, group: &Group, diverged: &Fork) -> Result<(), Failure> {
         let region = self.region;
-        (self.summary.files, self.bytes) = (0, 0);
+        self.summary.files = 0;
+        self.bytes = 0;
         self.summary.logs.clear();
         self.collections.clear();
         self.records.clear();
@@ -433,7 +434,8 @@ impl Saver<'_> {
         let id = &self.summary.id;
         let file = Some(self.summary.files);
         Salvages(&self.region.store).put(id, file, bytes).await?;
-        (self.summary.files, self.bytes) = (self.summary.files + 1, 0);
+        self.summary.files += 1;
+        self.bytes = 0;
         Ok(())
     }
 }

@@ -190,7 +190,8 @@ impl Seeder<'_> {
             now.incomplete.retain(|id| !replaced.contains(id));
             now.inherit_losses(primary, name);
             if let Some(group) = now.group_mut(name) {
-                (group.phase, group.freshness) = (Phase::Active, Freshness::Starting);
+                group.phase = Phase::Active;
+                group.freshness = Freshness::Starting;
             }
             Ok(now)
         });

@@ -308,7 +308,9 @@ async fn adopt(copier: &Copier, theirs: &Topology) -> Result<(), Failure> {
             && theirs.term >= ours.term
             && theirs.primary != me
         {
-            (ours.primary, ours.term, ours.since) = (theirs.primary, theirs.term, theirs.since);
+            ours.primary = theirs.primary;
+            ours.term = theirs.term;
+            ours.since = theirs.since;
             ours.forks.clone_from(&theirs.forks);
         }
         Ok(now)

@@ -248,7 +248,8 @@ impl Feed {
         for log in &mut logs {
             let point = region.streams.point_of_channel(ChannelId(log.channel), now);
             let point = point.await?;
-            (log.last, log.closed) = (log.last.max(point.lsn.0), point.ts.0);
+            log.last = log.last.max(point.lsn.0);
+            log.closed = point.ts.0;
         }
         let end = pb::ReplicatedBaseEnd {
             has_snapshots: true,

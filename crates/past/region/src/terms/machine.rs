@@ -165,7 +165,8 @@ impl Machine {
     pub(crate) fn confirmed(&mut self, now: Duration, asked: &Group, confirmation: Confirmation) {
         let counts = self.may_pair_with(&asked.failover, confirmation.site);
         if counts && self.seen.is_some_and(|(term, _)| term == asked.term) {
-            (self.answered, self.confirmation) = (now, Some(confirmation));
+            self.answered = now;
+            self.confirmation = Some(confirmation);
         }
     }
 
@@ -182,7 +183,8 @@ impl Machine {
             self.since = now;
         }
         if before.is_none_or(|(term, _)| term != group.term) {
-            (self.answered, self.confirmation) = (now, None);
+            self.answered = now;
+            self.confirmation = None;
         }
         let is_away = now.saturating_sub(self.answered) >= self.policy.timeout;
         let age = now.saturating_sub(self.since);

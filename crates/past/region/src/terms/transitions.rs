@@ -30,7 +30,9 @@ pub(crate) fn in_phase(group: &Group, phase: Phase) -> Group {
 /// hands over.
 pub(crate) fn forked(group: &Group, fork: Fork, since: Timestamp) -> Group {
     changed(group, |next| {
-        (next.term, next.primary, next.since) = (fork.term, fork.primary, since);
+        next.term = fork.term;
+        next.primary = fork.primary;
+        next.since = since;
         next.forks.push(fork);
         next.phase = Phase::Active;
         next.freshness = Freshness::Current;
@@ -56,11 +58,14 @@ pub(crate) fn heard(me: SiteId, ours: &Group, theirs: &Group, policy: Policy) ->
         return None;
     }
     Some(changed(ours, |next| {
-        (next.term, next.primary, next.since) = (theirs.term, theirs.primary, theirs.since);
+        next.term = theirs.term;
+        next.primary = theirs.primary;
+        next.since = theirs.since;
         next.forks.clone_from(&theirs.forks);
         next.failover = Failover::default();
         if theirs.primary == me {
-            (next.phase, next.freshness) = (Phase::Active, Freshness::Current);
+            next.phase = Phase::Active;
+            next.freshness = Freshness::Current;
             // The former primary has everything, so no write needs to be acknowledged without it.
             if policy.pairs() {
                 next.failover = Failover {

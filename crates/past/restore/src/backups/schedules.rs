@@ -180,7 +180,8 @@ impl RestoreService {
         now_ms: u64,
     ) -> Result<Job, Failure> {
         let id = self.parts.catalog.allocate_ids(1).await?;
-        (step.job, step.started_ms) = (Some(id), now_ms);
+        step.job = Some(id);
+        step.started_ms = now_ms;
         Ok(Job::new(id, work, now_ms))
     }
 
@@ -221,7 +222,8 @@ impl RestoreService {
                 "a job of a schedule has failed; `holdfast jobs show` says why"
             );
         }
-        (step.job, step.problem) = (None, problem.map(|why| format!("job {id}: {why}")));
+        step.job = None;
+        step.problem = problem.map(|why| format!("job {id}: {why}"));
         Ok(Some(step.problem.is_none()))
     }
 }

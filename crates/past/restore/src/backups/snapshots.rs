@@ -181,7 +181,8 @@ impl RestoreService {
             .await?;
         self.check_shared_files(&meta, pinned).await?;
         // As in Milvus, the restored collection has no aliases and is not loaded.
-        (meta.aliases, meta.load) = (Vec::new(), None);
+        meta.aliases = Vec::new();
+        meta.load = None;
         let noted = note_branch(collection.meta.id, meta.id, collection.rows);
         claim.add_to_checkpoint(&noted).await?;
         let mut report = BackupReport::default();

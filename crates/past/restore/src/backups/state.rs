@@ -80,7 +80,8 @@ impl RestoreService {
     ) -> Result<(PinnedState, Vec<LeftOut>), Failure> {
         let (logins, users) = self.users_now(new.with_users).await?;
         let (mut pinned, left_out) = self.intact_state(&new.scopes).await?;
-        (pinned.state.logins, pinned.state.users) = (logins, users);
+        pinned.state.logins = logins;
+        pinned.state.users = users;
         Ok((pinned, left_out))
     }
 

@@ -86,7 +86,8 @@ proptest! {
             }
             prop_assert_ne!(first.look(change), ChangeStatus::Missing);
             prop_assert!(shared || second.look(change) != ChangeStatus::Present);
-            (first.compacted, second.compacted) = (0, 0);
+            first.compacted = 0;
+            second.compacted = 0;
         }
     }
 }

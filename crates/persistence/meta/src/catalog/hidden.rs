@@ -42,7 +42,8 @@ impl Catalog {
             let Some((mut meta, version)) = found.filter(|(meta, _)| meta.moment.is_some()) else {
                 return Ok(());
             };
-            (meta.state, meta.load) = (CollectionState::Dropping, None);
+            meta.state = CollectionState::Dropping;
+            meta.load = None;
             let txn = Txn::new().expect_unchanged(&key, Some(&version));
             if self.commit(put(txn, &key, &meta)?).await? {
                 return Ok(());

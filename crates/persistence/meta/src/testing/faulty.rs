@@ -137,7 +137,8 @@ impl FaultyMetaStore {
                 MetaCall::Txn(txn)
                     if count > 0 && txn.puts.iter().any(|(key, _)| is_manifest(key)) =>
                 {
-                    (count, in_doubt) = (count - 1, Some(task));
+                    count -= 1;
+                    in_doubt = Some(task);
                 }
                 MetaCall::Get(key) if in_doubt == Some(task) && is_manifest(key) => in_doubt = None,
                 _ => return None,

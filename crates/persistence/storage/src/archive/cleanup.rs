@@ -154,7 +154,8 @@ fn without_larger(mut files: &[File]) -> &[File] {
     while let [first, rest @ ..] = files
         && first.size > bytes - first.size
     {
-        (files, bytes) = (rest, bytes - first.size);
+        files = rest;
+        bytes -= first.size;
     }
     files
 }

@@ -145,7 +145,8 @@ pub(super) fn ends(mut timeline: u64, names: &[(Name, u64)]) -> BTreeMap<u64, Ls
     let mut ends = BTreeMap::from([(timeline, end)]);
     // This terminates, because a parent's number is always lower than its child's.
     while let Some((parent, last)) = forks.get(&timeline) {
-        (timeline, end) = (*parent, end.min(*last));
+        timeline = *parent;
+        end = end.min(*last);
         ends.insert(timeline, end);
     }
     ends

@@ -85,7 +85,8 @@ impl Archive {
             if file.first > reached || (count > 0 && bytes > BATCH_BYTES) {
                 break;
             }
-            (count, reached) = (count + 1, file.last.next());
+            count += 1;
+            reached = file.last.next();
         }
         if count == 0 {
             let later = files.first();

@@ -138,7 +138,8 @@ impl PinnedBlocks {
         let fetcher = &first.fetcher;
         if !self.extend_share(fetcher) {
             // A read that waits holds nothing, so reads never wait for each other in a circle.
-            (self.pins, self.share) = (Vec::new(), None);
+            self.pins = Vec::new();
+            self.share = None;
             self.misses.clear();
             let share = Arc::clone(&fetcher.pinned).acquire_many_owned(self.kib(fetcher));
             // The semaphore is never closed.

@@ -176,7 +176,9 @@ fn a_manifest_without_complete_from_is_complete_only_from_what_it_covers() {
     };
     assert_eq!(read, expect);
     let mut first = manifest_to_wire(&manifest());
-    (first.version, first.previous, first.complete_from) = (1, None, None);
+    first.version = 1;
+    first.previous = None;
+    first.complete_from = None;
     assert_eq!(
         manifest_from_wire(first).unwrap().complete_from,
         Timestamp::ZERO,

@@ -602,7 +602,8 @@ mod tests {
                 ..Site::default()
             });
             let group = &mut topology.groups[0];
-            (group.primary, group.phase) = (SiteId(primary), phase);
+            group.primary = SiteId(primary);
+            group.phase = phase;
             let txn = Txn::new()
                 .put(keys::collection(SHARD.collection), Bytes::new())
                 .put(keys::TOPOLOGY, topology.to_bytes())

@@ -87,7 +87,8 @@ impl Files {
 
     /// Requests that a base of all collections is written soon, even if nothing has changed.
     pub(super) fn request_base(&mut self) {
-        (self.base, self.is_base_requested) = (None, true);
+        self.base = None;
+        self.is_base_requested = true;
     }
 
     /// Refuses a second bucket with a later state of a collection than the `present` metadata. A
@@ -124,7 +125,8 @@ impl Files {
             let arrivals = session.state.lock().await.arrivals();
             if arrivals != known_arrivals {
                 known_arrivals = arrivals;
-                (first_rows_due, first_rows_pause) = (Instant::now(), LOOK_EVERY);
+                first_rows_due = Instant::now();
+                first_rows_pause = LOOK_EVERY;
             }
             if seen.is_some() && Instant::now() >= first_rows_due {
                 first_rows_pause = match Box::pin(session.copy_first_rows(self)).await {
@@ -189,7 +191,8 @@ impl Files {
             match copied {
                 Ok(()) => {
                     progress.done(Task::Files);
-                    (seen, pause) = (Some(version), BACKOFF);
+                    seen = Some(version);
+                    pause = BACKOFF;
                     base_due = base.map_or(base_due, |_| began + BASE_PERIOD.min(period));
                     sleep(LOOK_EVERY).await;
                 }

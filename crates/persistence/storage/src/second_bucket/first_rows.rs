@@ -129,7 +129,8 @@ impl Session<'_> {
                     .filter(|it| it.collection == id)
                     .count();
                 if count >= needed {
-                    (beginning, needed) = (Some(entry.ts), count + 1);
+                    beginning = Some(entry.ts);
+                    needed = count + 1;
                 }
             }
         }

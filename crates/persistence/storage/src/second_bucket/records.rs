@@ -117,7 +117,8 @@ impl Records {
         let checkpoint = stored.map_or(Lsn(0), |item| state::checkpoint(&key, &item.value).0);
         // The manifests have everything up to the checkpoint, and the first store may have the rest.
         if copied == Lsn(0) || missing > checkpoint.max(listing.marked()) {
-            (copied, missing) = (checkpoint, checkpoint);
+            copied = checkpoint;
+            missing = checkpoint;
         }
         let gaps = listing.missing(Lsn(0), copied);
         let copier = Self {

@@ -380,7 +380,9 @@ fn a_merge_is_no_larger_than_the_memory_allows() {
 fn a_segment_of_dead_rows_is_never_merged_with_live_ones() {
     let mut manifest = sized(&[1, 1, 1]);
     let dead = &mut manifest.segments[0];
-    (dead.rows, dead.deleted_rows, dead.created) = (5_000, 5_000, Timestamp(10));
+    dead.rows = 5_000;
+    dead.deleted_rows = 5_000;
+    dead.created = Timestamp(10);
     let early = Limits {
         drop_deleted_before: Timestamp(9),
         ..LATE

@@ -102,7 +102,8 @@ async fn each_worker_gets_an_index_to_build() {
     w.service = opened.unwrap();
     let partition = w.collection().await.partitions[0].id;
     w.store_segments(partition, &[1, 2, 3, 4, 5], |s| {
-        (s.rows, s.bytes) = (1_000_000, 8 << 30);
+        s.rows = 1_000_000;
+        s.bytes = 8 << 30;
     })
     .await;
     w.index("vec", &[]).await.unwrap();
@@ -176,7 +177,8 @@ async fn a_collection_that_is_planned_in_batches_gets_each_index_once() {
     let ids: Vec<i64> = (1..=520).collect();
     // All are too large for a merge, and only three have enough rows for an index.
     w.store_segments(meta.partitions[0].id, &ids, |s| {
-        (s.rows, s.bytes) = (if s.id.0 <= 3 { 100_000 } else { 10 }, 8 << 30);
+        s.rows = if s.id.0 <= 3 { 100_000 } else { 10 };
+        s.bytes = 8 << 30;
     })
     .await;
     w.index("vec", &[]).await.unwrap();

@@ -71,7 +71,8 @@ impl Simulation {
                 1 | 2 => rng.random_range(256..512),
                 _ => rng.random_range(3_072..4_096),
             };
-            (entry.bytes, entry.rows) = (mebibytes << 20, (mebibytes << 20) / ROW_BYTES);
+            entry.bytes = mebibytes << 20;
+            entry.rows = (mebibytes << 20) / ROW_BYTES;
             if number % 10 != 0 {
                 let index = fixtures::index_entry(shards[at], entry.id, meta.indexes[0].id);
                 entry.indexes.push(index);

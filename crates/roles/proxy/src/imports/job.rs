@@ -454,7 +454,9 @@ impl<'j> Importing<'j> {
         let saved = self.claim.save(|job| {
             let work = Work::Import(self.import.clone());
             if job.work != work {
-                (job.work, job.percent, job.starts) = (work, self.percent, 0);
+                job.work = work;
+                job.percent = self.percent;
+                job.starts = 0;
                 job.checkpoint = vec![self.stripe_rows, self.row_bytes];
             }
         });

@@ -210,7 +210,8 @@ impl Boosts {
             return Vec::new();
         };
         let mut halves = vec![part.clone(), part.clone()];
-        (halves[0].applies[at], halves[1].applies[at]) = (Some(false), Some(true));
+        halves[0].applies[at] = Some(false);
+        halves[1].applies[at] = Some(true);
         let bound = |half: &Part| self.least_distance(half, metric, distance);
         halves.sort_by(|a, b| bound(b).total_cmp(&bound(a)));
         halves

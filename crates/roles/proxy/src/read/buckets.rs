@@ -34,7 +34,8 @@ pub(super) fn plan(
     check_search(search).map_err(invalid)?;
     let aggregation = SearchAggregation::parse(spec, schema).map_err(invalid)?;
     let (group_by, limit) = aggregation.groups(search.queries()).map_err(invalid)?;
-    (search.plan.group_by, search.plan.limit) = (Some(group_by), limit);
+    search.plan.group_by = Some(group_by);
+    search.plan.limit = limit;
     Ok(aggregation)
 }
 

@@ -155,7 +155,8 @@ impl ElementPage {
                 let skip = skipped.min(of_row.len());
                 of_row.drain(..skip);
                 of_row.truncate(left);
-                (skipped, left) = (skipped - skip, left - of_row.len());
+                skipped -= skip;
+                left -= of_row.len();
             }
             let kept: BooleanArray = offsets.iter().map(|o| Some(!o.is_empty())).collect();
             let rows = filter_record_batch(&rows, &kept)
@@ -166,7 +167,8 @@ impl ElementPage {
         let (rows, offsets, skipped, left) = cut.await??;
         let bytes = ROW_BYTES * offsets.len() as u64 + OFFSET_BYTES * (self.left - left) as u64;
         self.memory.reserve(bytes, REMEDY)?;
-        (self.skipped, self.left) = (skipped, left);
+        self.skipped = skipped;
+        self.left = left;
         let of_rows = offsets.into_iter().map(|data| ElementIndices {
             indices: Some(LongArray { data }),
         });

@@ -308,7 +308,8 @@ async fn rows(
     let mut page = elements.map(|elements| elements.page(proxy, plan.offset, plan.limit));
     if let Some(page) = &page {
         page.add_fields(&mut fields);
-        (left, skipped) = (left + page.spare_rows(), 0);
+        left += page.spare_rows();
+        skipped = 0;
     }
     loop {
         let mut spec = plan.spec(proxy, view, fields.clone(), Some(left));

@@ -125,7 +125,8 @@ impl Watched {
         }
         let mut reference = spec.clone();
         reference.queries = chosen.iter().map(|&at| spec.queries[at].clone()).collect();
-        (reference.params.ef, reference.params.nprobe) = (None, None);
+        reference.params.ef = None;
+        reference.params.nprobe = None;
         // The usual reference may miss the same rows as the searches do.
         let needs_scan = !self.class.is_fixed && self.state.lock().correction.is_large();
         reference.params.recall = Some(if needs_scan {

@@ -115,7 +115,8 @@ impl Backlog {
         let mut bytes = 0;
         let records = state.records.iter().take_while(|record| {
             let fits = record.lsn == next && bytes < self.file_bytes;
-            (next, bytes) = (next.next(), bytes + memory_bytes(record));
+            next = next.next();
+            bytes += memory_bytes(record);
             fits
         });
         records.cloned().collect()

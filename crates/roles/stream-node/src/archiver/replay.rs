@@ -124,7 +124,9 @@ impl Replay {
             self.end,
             self.before.next()
         );
-        (self.shared, self.before, self.is_connected) = (self.before, self.end, false);
+        self.shared = self.before;
+        self.before = self.end;
+        self.is_connected = false;
         self.remains = LogRemains {
             before: self.end,
             gaps: vec![gap],

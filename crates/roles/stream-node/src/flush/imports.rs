@@ -237,7 +237,9 @@ impl Flusher {
                     .remove(0);
             }
             entry.bytes = entry.files.iter().map(|file| file.object.size).sum();
-            (entry.min_ts, entry.max_ts, entry.deletes_lsn) = (ts, ts, deletes_lsn);
+            entry.min_ts = ts;
+            entry.max_ts = ts;
+            entry.deletes_lsn = deletes_lsn;
         }
         Ok(entries)
     }

@@ -118,7 +118,8 @@ impl Shard {
         state.growing = std::mem::take(&mut replayed.growing);
         state.frozen = std::mem::take(&mut replayed.frozen);
         state.deletes = std::mem::take(&mut replayed.deletes);
-        (state.ended, state.truncated) = (replayed.ended, replayed.truncated);
+        state.ended = replayed.ended;
+        state.truncated = replayed.truncated;
         state.last_ts = state.last_ts.max(replayed.last_ts);
         state.locked = None;
         true

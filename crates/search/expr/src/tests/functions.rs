@@ -107,7 +107,8 @@ fn a_sample_is_the_last_conjunct() {
 fn a_bloom_filter_is_checked_against_its_field() {
     let mut integers = vec![0; 64];
     integers[..8].copy_from_slice(b"MBF1\x01\0\x01\0");
-    (integers[24], integers[28]) = (1, 1);
+    integers[24] = 1;
+    integers[28] = 1;
     let blobs = Blobs::from([
         ("short".to_owned(), Arc::from(&integers[..63])),
         ("ints".to_owned(), Arc::from(integers)),

@@ -170,7 +170,9 @@ impl Replay<'_> {
         for trace in self.of(family) {
             let found = self.run(rule, trace).1.unwrap_or(trace.limit);
             let missed = 1.0 - found as f32 / trace.limit as f32;
-            (count, sum, squares) = (count + 1.0, sum + missed, squares + missed * missed);
+            count += 1.0;
+            sum += missed;
+            squares += missed * missed;
         }
         let count = count.max(1.0);
         (sum + errors * (squares - sum * sum / count).max(0.0).sqrt()) / count

@@ -197,7 +197,8 @@ impl Panel {
                 panel.squares[lane] = square;
             }
             let list = Shortlist::new(k, rows.len(), within);
-            (panel.lengths[lane], panel.farthest[lane]) = (length, list.farthest());
+            panel.lengths[lane] = length;
+            panel.farthest[lane] = list.farthest();
             panel.lists[lane] = Some(list);
         }
         panel
@@ -243,7 +244,8 @@ impl Panel {
         if list.len() > 2 * self.candidates_max {
             list.prune();
             if list.len() > self.candidates_max {
-                (self.lists[lane], self.farthest[lane]) = (None, f32::NEG_INFINITY);
+                self.lists[lane] = None;
+                self.farthest[lane] = f32::NEG_INFINITY;
             }
         }
     }

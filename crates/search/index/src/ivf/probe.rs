@@ -124,7 +124,8 @@ impl Query {
         if metric != Metric::L2 {
             // Errors grow with the distance between query and centroid, so scale the query to a
             // typical row's length.
-            (unit, shift) = (square(&point).sqrt() / scale / 2.0, -1.0);
+            unit = square(&point).sqrt() / scale / 2.0;
+            shift = -1.0;
             normalise(&mut point);
             point.iter_mut().for_each(|x| *x /= space.scale);
         }
@@ -279,7 +280,8 @@ pub(super) fn candidates(
     };
     let unscaled = |x: f32| (f64::from(x) * probe.query.unit) as f32;
     for row in &mut rows {
-        (row.distance, row.margin) = (unscaled(row.distance), unscaled(row.margin));
+        row.distance = unscaled(row.distance);
+        row.margin = unscaled(row.margin);
     }
     let outliers = index.outliers.get().iter().copied();
     rows.extend(outliers.filter(|&row| search.allows(row)).map(unknown));
@@ -379,7 +381,8 @@ impl<'a> Probe<'a> {
                         Next::Scan => ranked.len(),
                     };
                 } else if doublings > 0 && self.expects_more_hits(&ranked, rank) {
-                    (lists, doublings) = (2 * rank, doublings - 1);
+                    lists = 2 * rank;
+                    doublings -= 1;
                 } else {
                     break;
                 }

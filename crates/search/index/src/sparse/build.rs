@@ -160,7 +160,8 @@ impl Survey {
         for (group, &count) in self.groups.iter().enumerate() {
             if entries > 0 && entries + count > ENTRIES {
                 passes.push(from..group);
-                (from, entries) = (group, 0);
+                from = group;
+                entries = 0;
             }
             entries += count;
         }

@@ -214,7 +214,8 @@ fn fields_added_later_are_read_from_older_rows() {
     let mut number = field(130, "later", DataType::Int64);
     number.default = Some(holdfast_types::Value::Int(7));
     let mut vector = vector(131, "w", DataType::FLOAT_VECTOR, 4);
-    (number.nullable, vector.nullable) = (true, true);
+    number.nullable = true;
+    vector.nullable = true;
     newer.fields.extend([number.clone(), vector.clone()]);
     let newer = Arc::new(newer);
     let fetch = || segment.fetch(&[RowIdx(1)], &[number.id, vector.id]);

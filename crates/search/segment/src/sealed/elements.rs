@@ -122,7 +122,8 @@ impl SealedSegment {
                     if let Some(before) = all {
                         rows &= before;
                     }
-                    (all, rest) = (Some(rows), &rest[answered..]);
+                    all = Some(rows);
+                    rest = &rest[answered..];
                 }
                 let are_exact = false;
                 all.map(|rows| Candidates { rows, are_exact })

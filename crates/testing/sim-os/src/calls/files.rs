@@ -163,7 +163,8 @@ replace! {
                 while let Some(real) = ptr::NonNull::new(readdir64(dir)) {
                     // A real entry ends after its name.
                     let (real, mut entry) = (real.as_ptr(), mem::zeroed::<dirent64>());
-                    (entry.d_ino, entry.d_type) = ((*real).d_ino, (*real).d_type);
+                    entry.d_ino = (*real).d_ino;
+                    entry.d_type = (*real).d_type;
                     libc::strcpy(entry.d_name.as_mut_ptr(), (&raw const (*real).d_name).cast());
                     entries.push(entry);
                 }

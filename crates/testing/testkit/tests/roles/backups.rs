@@ -87,7 +87,8 @@ impl World {
         let job = catalog.jobs().await.unwrap().pop().unwrap();
         let first = catalog.backup_job(&job).await.unwrap().unwrap();
         let unsaved = catalog.update_job(&job, |job| {
-            (job.state, job.ended_ms) = (JobState::Running, None);
+            job.state = JobState::Running;
+            job.ended_ms = None;
         });
         assert!(matches!(
             unsaved.await.unwrap().unwrap().work,

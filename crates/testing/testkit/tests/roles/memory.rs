@@ -126,7 +126,8 @@ async fn a_query_of_short_texts_needs_little_memory() {
         let schema = Arc::make_mut(&mut meta.schema);
         let field = schema.fields.iter_mut().find(|f| f.id == rows::TEXT);
         let field = field.unwrap();
-        (field.data_type, field.max_length) = (DataType::Text, None);
+        field.data_type = DataType::Text;
+        field.max_length = None;
         schema.version += 1;
         Ok(meta)
     });

@@ -553,7 +553,8 @@ async fn histories(mut settings: Settings) {
         world.check_nothing_is_left().await;
         world.stop_coordinator().await;
         world.rig.stop().await;
-        (seed, counts) = (seed + 1, world.counts);
+        seed += 1;
+        counts = world.counts;
     }
     println!("{seed} histories, none of which differs from the model: {counts:#?}");
 }

@@ -10,7 +10,8 @@ async fn world() -> World {
     let world = World::new().await;
     for node in [&world.a, &world.b] {
         let mut state = node.state.lock();
-        (state.applied, state.points_in) = (5, Some(MS * 4));
+        state.applied = 5;
+        state.points_in = Some(MS * 4);
         state.refuses_closing = true;
     }
     world

@@ -92,7 +92,8 @@ impl Feed {
             }))
             .await?;
         }
-        (watch.revision, watch.is_store_down) = (revision, false);
+        watch.revision = revision;
+        watch.is_store_down = false;
         Ok(())
     }
 

@@ -27,7 +27,8 @@ impl World {
         let it = &mut self.sites[site];
         match outage {
             Outage::Metadata => {
-                (it.unread_until, it.frozen_until) = (until, until);
+                it.unread_until = until;
+                it.frozen_until = until;
                 let processes = self.processes.iter_mut().filter(|it| it.site == site);
                 processes.for_each(|it| it.stale_until = until);
             }

@@ -133,7 +133,8 @@ impl ShardReplay {
             self.segments.clear();
             self.delete_logs.clear();
             self.growing.clear();
-            (self.deletes, self.deletes_bytes) = (Deletes::new(), 0);
+            self.deletes = Deletes::new();
+            self.deletes_bytes = 0;
         }
         let id = self.id;
         for part in change.parts.iter().filter(|part| part.shard == id) {

@@ -351,7 +351,8 @@ impl Recovered {
             created: Timestamp::ZERO,
             previous: None,
         });
-        (manifest.version, manifest.epoch) = (version.next(), epoch);
+        manifest.version = version.next();
+        manifest.epoch = epoch;
         manifest.previous = Some(Previous { version, object });
         let (nonce, _) = uuid::Uuid::new_v4().as_u64_pair();
         let path = paths::manifest(shard, manifest.version, epoch, nonce);

@@ -48,7 +48,8 @@ impl Budget {
             .min(queries)
             .min(BATCH_MAX);
         if count > 0 {
-            (self.chosen_at, self.is_busy) = (self.queries, true);
+            self.chosen_at = self.queries;
+            self.is_busy = true;
         }
         (0..count)
             .map(|i| (self.samples + i * queries / count) % queries)
@@ -59,7 +60,8 @@ impl Budget {
     pub(super) fn pay(&mut self, samples: usize, took: Duration) {
         self.cost = took.as_secs_f64() / samples as f64;
         self.credit -= self.cost * samples.saturating_sub(self.free_left()) as f64;
-        (self.samples, self.is_busy) = (self.samples + samples, false);
+        self.samples += samples;
+        self.is_busy = false;
     }
 
     /// Forgets the last chosen samples, so that others are taken in their place.

@@ -76,12 +76,14 @@ impl Correction {
             self.surplus = (self.surplus + (SURPLUS_BELOW * allowed - missed) / unit).max(0.0);
         }
         if self.surplus >= SURPLUS_MAX {
-            (self.factor, self.surplus) = (self.factor() / LOWER, 0.0);
+            self.factor = self.factor() / LOWER;
+            self.surplus = 0.0;
         }
         if self.shortfall < SHORTFALL_MAX {
             return false;
         }
-        (self.shortfall, self.surplus) = (0.0, 0.0);
+        self.shortfall = 0.0;
+        self.surplus = 0.0;
         self.samples = self.samples.min(WINDOW_KEPT);
         if self.is_large() && self.applied_to(target) >= TARGET_MAX {
             self.scans_left = SCAN_SAMPLES;

@@ -113,7 +113,8 @@ async fn rows_that_are_written_again_have_the_same_keys_and_numbers() {
 
     // The process ended after it had saved only the first piece.
     let interrupted = world.proxy.catalog.update_job(&done, |job| {
-        (job.state, job.ended_ms) = (JobState::Running, None);
+        job.state = JobState::Running;
+        job.ended_ms = None;
         if let Work::Import(import) = &mut job.work {
             import.rows = first[0].1.len() as u64;
         }

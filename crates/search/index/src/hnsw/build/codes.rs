@@ -200,7 +200,8 @@ impl CodeDistances<'_> {
             for i in 0..4 {
                 let now = row(4 * chunk + i);
                 let next = row(4 * chunk + 4 + i);
-                (rows[i], others[i]) = (&codes[now * stride..][..stride], sums[now]);
+                rows[i] = &codes[now * stride..][..stride];
+                others[i] = sums[now];
                 ahead[i] = codes.as_ptr().wrapping_add(next * stride);
                 prefetch_line(sums.as_ptr().wrapping_add(next));
             }

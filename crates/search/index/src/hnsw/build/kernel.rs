@@ -160,7 +160,8 @@ pub(super) mod x86 {
             };
             // Two sums alternate, because each addition to a single one would have to wait for the one before.
             let sum = _mm512_dpbusd_epi32(even, _mm512_xor_si512(a, bias), b);
-            (even, odd) = (odd, sum);
+            even = odd;
+            odd = sum;
         }
         _mm512_reduce_add_epi32(_mm512_add_epi32(even, odd))
     }

@@ -242,9 +242,11 @@ fn deletes_expiry_and_limits_count_in_every_chunk() {
     assert_eq!(pair.bytes.load(Relaxed), 0);
 
     spec.fields = schema.fields.iter().map(|field| field.id).collect();
-    (spec.after, spec.limit) = (Some(Pk::Int(65_500)), Some(100));
+    spec.after = Some(Pk::Int(65_500));
+    spec.limit = Some(100);
     for (at, ttl_before) in [(499, None), (500, Some(Timestamp(20).into())), (103, None)] {
-        (spec.at, spec.ttl_before) = (Timestamp(at), ttl_before);
+        spec.at = Timestamp(at);
+        spec.ttl_before = ttl_before;
         for filter in [None, Some(predicate(&schema, "n % 2 == 0"))] {
             spec.filter = filter;
             assert!(!pair.same(|s, cancel| s.query(&spec, cancel)).is_empty());
@@ -253,7 +255,8 @@ fn deletes_expiry_and_limits_count_in_every_chunk() {
     }
     let mut spec = query_spec();
     let keys = vec![65_999, 3, 4];
-    (spec.keys, spec.fields) = (Some(PkList::Int(keys)), vec![FieldId(120)]);
+    spec.keys = Some(PkList::Int(keys));
+    spec.fields = vec![FieldId(120)];
     let found = pair.same(|s, cancel| s.query(&spec, cancel));
     assert_eq!(ints_of(&found), [4, 65_999]);
     // A block of timestamps and one or two of vectors for each row.
