@@ -240,11 +240,18 @@ def test_a_cursor_survives_a_switchover_but_not_a_lost_tail_and_verify_names_dam
         east.operate("region", "verify")
 
 
-def test_changes_at_a_standby_have_all_writes_of_a_primary_whose_clock_is_ahead(tmp_path, request):
+def east_ahead_by(seconds):
+    """A `prepare` for `run_regions` that sets the clock of the site east ahead."""
+
     def prepare(site):
         if site.name == "east":
-            FakeClock(site).set(600)
+            FakeClock(site).set(seconds)
 
+    return prepare
+
+
+def test_changes_at_a_standby_have_all_writes_of_a_primary_whose_clock_is_ahead(tmp_path, request):
+    prepare = east_ahead_by(600)
     env = {"HOLDFAST_REGION__PEER_TIMEOUT": "20s"}
     with run_regions(tmp_path, request.getfixturevalue("_servers"), env=env, prepare=prepare) as regions:
         east, west = regions.sites
@@ -261,10 +268,7 @@ def test_changes_at_a_standby_have_all_writes_of_a_primary_whose_clock_is_ahead(
 
 
 def test_the_lag_grows_behind_a_primary_whose_clock_is_ahead(tmp_path, request):
-    def prepare(site):
-        if site.name == "east":
-            FakeClock(site).set(3600)
-
+    prepare = east_ahead_by(3600)
     with run_regions(tmp_path, request.getfixturevalue("_servers"), prepare=prepare) as regions:
         east, west = regions.sites
         create(east, "default")
@@ -274,10 +278,7 @@ def test_the_lag_grows_behind_a_primary_whose_clock_is_ahead(tmp_path, request):
 
 
 def test_a_branch_has_all_writes_of_another_home_whose_clock_is_ahead(tmp_path, request):
-    def prepare(site):
-        if site.name == "east":
-            FakeClock(site).set(600)
-
+    prepare = east_ahead_by(600)
     env = {"HOLDFAST_REGION__PEER_TIMEOUT": "20s"}
     with run_regions(tmp_path, request.getfixturevalue("_servers"), env=env, prepare=prepare) as regions:
         east, west = regions.sites
