@@ -93,10 +93,7 @@ pub(crate) async fn store(
         if group.term != next.term {
             group.freshness = next.freshness;
         }
-        group.term = next.term;
-        group.primary = next.primary;
-        group.since = next.since;
-        group.forks.clone_from(&next.forks);
+        transitions::copy_term(group, &next);
         group.phase = next.phase;
         group.failover.clone_from(&next.failover);
         Ok(topology)

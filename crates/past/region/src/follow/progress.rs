@@ -52,7 +52,8 @@ pub(super) struct Progress {
     revision: Option<u64>,
     /// A counter that rises with every event that other tasks may be waiting for.
     events: u64,
-    /// When the closed timestamp last rose.
+    /// When all records of a newer report of the primary last arrived. The closed timestamp need
+    /// not rise then: an idle primary repeats it while its timestamps are ahead of its clock.
     advanced: Instant,
     problem: String,
     /// Whether the site has caught up since it was seeded. Valid once the stored [`Followed`] was
@@ -99,17 +100,27 @@ impl Progress {
             .collect()
     }
 
+    /// Returns the progress of the channels that the primary has reported on.
+    fn reported_logs(&self) -> impl Iterator<Item = &Log> {
+        self.logs.values().filter(|log| log.newest.is_some())
+    }
+
     /// Returns the timestamp up to which all writes are in the local logs.
     pub(super) fn closed(&self) -> Timestamp {
-        let reported = self.logs.values().filter(|log| log.newest.is_some());
-        reported.map(|log| log.closed).min().unwrap_or_default()
+        let closed = self.reported_logs().map(|log| log.closed);
+        closed.min().unwrap_or_default()
+    }
+
+    /// Returns when the primary last reported the closed timestamp. `None` until every channel has
+    /// one.
+    fn closed_at(&self) -> Option<Instant> {
+        self.reported_logs().map(|log| log.closed_at).min()?
     }
 
     /// Returns how far the closed timestamp was ahead of this site's clock when the primary
     /// reported it. `None` until every channel has a closed timestamp.
     fn timestamp_lead_ms(&self, now_ms: u64) -> Option<u64> {
-        let reported = self.logs.values().filter(|log| log.newest.is_some());
-        let closed_at = reported.map(|log| log.closed_at).min().flatten()?;
+        let closed_at = self.closed_at()?;
         let elapsed_ms = u64::try_from(closed_at.elapsed().as_millis()).unwrap_or(u64::MAX);
         let reported_ms = now_ms.saturating_sub(elapsed_ms);
         Some(self.closed().unix_ms().saturating_sub(reported_ms))
@@ -171,7 +182,7 @@ impl Progress {
 
     /// Records that `bytes` were appended to a channel's log, which now ends at `end`.
     pub(super) fn appended(&mut self, channel: ChannelId, end: Lsn, bytes: u64) {
-        let before = self.closed();
+        let before = self.closed_at();
         let log = self.logs.entry(channel).or_default();
         if bytes > 0 {
             log.received.0 += end.0.saturating_sub(log.end.0);
@@ -185,7 +196,7 @@ impl Progress {
             log.closed_at = Some(reported_at);
             log.waiting.pop_front();
         }
-        if self.closed() > before {
+        if self.closed_at() > before {
             self.advanced = Instant::now();
         }
     }
@@ -380,6 +391,19 @@ mod tests {
         assert_eq!(freshness(&progress), Freshness::Starting);
         progress.appended(ChannelId(0), Lsn(7), 70);
         assert_eq!(freshness(&progress), Freshness::Current);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_primary_that_repeats_its_timestamp_is_silent_only_if_it_leaves_out_a_channel() {
+        let mut progress = Progress::new();
+        let points = [(0, 0, 1_000), (1, 0, 1_000)];
+        for (channels, is_cut_off) in [(2, false), (2, false), (1, true), (2, false)] {
+            tokio::time::advance(SILENCE_MAX * 2).await;
+            report(&mut progress, &points[..channels]);
+            progress.appended(ChannelId(0), Lsn(0), 0);
+            progress.appended(ChannelId(1), Lsn(0), 0);
+            assert_eq!(progress.is_cut_off(), is_cut_off, "{channels} channels");
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -15,7 +15,10 @@ use holdfast_types::{Code, Failure};
 use prost::Message;
 
 use super::SHARDS;
-use crate::copy::{Copier, Fetched, Keys, Messages, topology};
+use crate::{
+    copy::{Copier, Fetched, Keys, Messages, topology},
+    terms::transitions::copy_term,
+};
 
 /// Bytes of records after which an object ends.
 const RECORDS_BYTES: usize = 4 << 20;
@@ -308,10 +311,7 @@ async fn adopt(copier: &Copier, theirs: &Topology) -> Result<(), Failure> {
             && theirs.term >= ours.term
             && theirs.primary != me
         {
-            ours.primary = theirs.primary;
-            ours.term = theirs.term;
-            ours.since = theirs.since;
-            ours.forks.clone_from(&theirs.forks);
+            copy_term(ours, theirs);
         }
         Ok(now)
     });

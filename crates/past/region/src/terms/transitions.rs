@@ -21,6 +21,14 @@ pub(crate) fn changed(group: &Group, change: impl FnOnce(&mut Group)) -> Group {
     next
 }
 
+/// Gives `group` the term of `source`: its number, its primary, its start and the forks before it.
+pub(crate) fn copy_term(group: &mut Group, source: &Group) {
+    group.term = source.term;
+    group.primary = source.primary;
+    group.since = source.since;
+    group.forks.clone_from(&source.forks);
+}
+
 /// The group in another phase.
 pub(crate) fn in_phase(group: &Group, phase: Phase) -> Group {
     changed(group, |next| next.phase = phase)
@@ -58,10 +66,7 @@ pub(crate) fn heard(me: SiteId, ours: &Group, theirs: &Group, policy: Policy) ->
         return None;
     }
     Some(changed(ours, |next| {
-        next.term = theirs.term;
-        next.primary = theirs.primary;
-        next.since = theirs.since;
-        next.forks.clone_from(&theirs.forks);
+        copy_term(next, theirs);
         next.failover = Failover::default();
         if theirs.primary == me {
             next.phase = Phase::Active;
