@@ -153,7 +153,8 @@ mod tests {
         }
     }
 
-    /// A complete copy is made after `copied`, and then `later` is mirrored.
+    /// Compares a metadata store that has run the steps `stored` with a mirror. The mirror has a
+    /// complete copy of the steps `copied`, and the steps `later` as single changes.
     async fn verdict(copied: &str, later: &str, stored: &str) -> &'static str {
         let dir = tempfile::tempdir().unwrap();
         let mirror = Mirror::new(Arc::new(Store::open_local(dir.path()).unwrap()));

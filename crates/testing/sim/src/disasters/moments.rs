@@ -109,7 +109,7 @@ impl Context {
     }
 
     pub(super) fn this_moment(&self) -> Rc<Moment> {
-        // Also in the final checks, which can begin right after a take-over.
+        // A moment soon after a fault is known only roughly, even in the run's final checks.
         let calm_since = now().saturating_sub(RECOVERY_TIME);
         let is_exact = self.history.is_calm_since(calm_since) && now() > 2 * DATED_AHEAD_MAX;
         let from = now().saturating_sub(if is_exact { ROUNDING } else { DATED_AHEAD_MAX });
