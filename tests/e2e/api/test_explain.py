@@ -1,5 +1,6 @@
 """The search parameter `explain`."""
 
+import itertools
 import re
 
 import bulk
@@ -7,6 +8,7 @@ import numpy as np
 import pytest
 from indexes import wait_for_indexes
 from pymilvus import DataType
+from server import wait_until
 
 
 def fill(client, name, index_type, **params):
@@ -87,11 +89,22 @@ def test_filters_on_dynamic_keys_choose_their_methods_and_keep_their_hits(client
         (work,) = hits[0]["entity"]["$explain"]
         return [(re.search("user|page|x", step["condition"])[0], step["method"]) for step in work["filter"]]
 
+    # Each attempt names another user, so that its filter is not cached.
+    users = itertools.cycle(range(2, 50))
+
+    def wait_for_steps(text, passing, expected):
+        """A search scans while another read builds the dictionary, or while other tests take the spare memory."""
+
+        def has_steps():
+            user = next(users)
+            return steps(text.format(user), passing & (ids % 50 == user)) == expected
+
+        wait_until(f"the steps of {text} are {expected}", has_steps)
+
     assert steps("user == 1", ids % 50 == 1) == [("user", "scan")]
     assert steps("user == 1", ids % 50 == 1) == [("user", "cache")]
-    assert steps("user == 2", ids % 50 == 2) == [("user", "dictionary")]
+    wait_for_steps("user == {}", True, [("user", "dictionary")])
     assert steps("page > 3", ids % 7 > 3) == [("page", "post-filter")]
-    both = (ids % 7 > 2) & (ids % 50 == 3)
-    assert steps("page > 2 and user == 3", both) == [("user", "dictionary"), ("page", "dictionary")]
+    wait_for_steps("page > 2 and user == {}", ids % 7 > 2, [("user", "dictionary"), ("page", "dictionary")])
     # Half of the rows pass, but none near the query.
     assert steps("x < 0", vectors[:, 0] < 0) == [("x", "scan")]

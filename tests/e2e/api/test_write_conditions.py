@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from expect import PARAMETER, refused
 from pymilvus import DataType
-from rest_rows import call
+from rest_client import rest as rest
 
 NOT_BUILT = 3000
 NEWER = {"field": "version", "op": "gt"}
@@ -44,9 +44,9 @@ def test_only_newer_rows_are_written_and_reported(client, versioned, options, wr
     assert stored(client, versioned) == before | {key: given[key] for key in written}
 
 
-def test_a_condition_works_over_rest(server, versioned):
+def test_a_condition_works_over_rest(rest, versioned):
     request = {"collectionName": versioned, "data": [{"id": 1, "version": 11}], "writeCondition": NEWER}
-    assert [call(server, "entities/upsert", **request)["upsertCount"] for _ in range(2)] == [1, 0]
+    assert [rest("entities/upsert", **request)["upsertCount"] for _ in range(2)] == [1, 0]
 
 
 def test_of_concurrent_writers_of_one_version_at_most_one_wins(client, versioned):
