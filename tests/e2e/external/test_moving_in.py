@@ -49,7 +49,14 @@ def running(command, **options):
             process.terminate()
 
 
-@pytest.mark.skipif(not shutil.which("initdb"), reason="Postgres is not on the PATH")
+def has_pgvector():
+    if not (shutil.which("initdb") and shutil.which("pg_config")):
+        return False
+    shared = subprocess.run(["pg_config", "--sharedir"], capture_output=True, text=True).stdout.strip()
+    return os.path.exists(f"{shared}/extension/vector.control")
+
+
+@pytest.mark.skipif(not has_pgvector(), reason="needs Postgres with pgvector: run `scripts/test release stores`")
 def test_pgvector(follow):
     # Postgres refuses to run as root.
     user = "nobody" if os.geteuid() == 0 else None
