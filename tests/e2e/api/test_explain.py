@@ -1,14 +1,12 @@
 """The search parameter `explain`."""
 
-import itertools
 import re
 
 import bulk
 import numpy as np
 import pytest
 from indexes import wait_for_indexes
-from pymilvus import DataType
-from server import wait_until
+from pymilvus import DataType, MilvusClient
 
 
 def fill(client, name, index_type, **params):
@@ -72,7 +70,12 @@ def test_other_index_types_name_the_graph_that_serves_them_and_keep_their_effort
     assert distances(**{effort: 200}) > 1.5 * distances(ef=64)
 
 
-def test_filters_on_dynamic_keys_choose_their_methods_and_keep_their_hits(client, name):
+@pytest.mark.process
+def test_filters_on_dynamic_keys_choose_their_methods_and_keep_their_hits(start_server, request):
+    # On a shared server, other tests could take the spare memory that a dictionary needs.
+    client = MilvusClient(start_server(env={"HOLDFAST_COORDINATOR__INDEX_ROWS_MIN": "1"}).uri)
+    request.addfinalizer(client.close)
+    name = "pages"
     vectors = np.random.default_rng(2).standard_normal((6_000, 8), dtype=np.float32)
     client.create_collection(name, 8, metric_type="L2", consistency_level="Strong")
     ids = np.arange(len(vectors))
@@ -89,22 +92,11 @@ def test_filters_on_dynamic_keys_choose_their_methods_and_keep_their_hits(client
         (work,) = hits[0]["entity"]["$explain"]
         return [(re.search("user|page|x", step["condition"])[0], step["method"]) for step in work["filter"]]
 
-    # Each attempt names another user, so that its filter is not cached.
-    users = itertools.cycle(range(2, 50))
-
-    def wait_for_steps(text, passing, expected):
-        """A search scans while another read builds the dictionary, or while other tests take the spare memory."""
-
-        def has_steps():
-            user = next(users)
-            return steps(text.format(user), passing & (ids % 50 == user)) == expected
-
-        wait_until(f"the steps of {text} are {expected}", has_steps)
-
     assert steps("user == 1", ids % 50 == 1) == [("user", "scan")]
     assert steps("user == 1", ids % 50 == 1) == [("user", "cache")]
-    wait_for_steps("user == {}", True, [("user", "dictionary")])
+    assert steps("user == 2", ids % 50 == 2) == [("user", "dictionary")]
     assert steps("page > 3", ids % 7 > 3) == [("page", "post-filter")]
-    wait_for_steps("page > 2 and user == {}", ids % 7 > 2, [("user", "dictionary"), ("page", "dictionary")])
+    both = (ids % 7 > 2) & (ids % 50 == 3)
+    assert steps("page > 2 and user == 3", both) == [("user", "dictionary"), ("page", "dictionary")]
     # Half of the rows pass, but none near the query.
     assert steps("x < 0", vectors[:, 0] < 0) == [("x", "scan")]
