@@ -7,6 +7,7 @@ Fails if the session does, or if it prints other rows than the README shows.
 
 from __future__ import annotations
 
+import os
 import re
 import subprocess
 import sys
@@ -35,7 +36,10 @@ def run_session(readme: Path, uri: str) -> None:
 
 
 def main() -> None:
-    """Start a server, and run the session."""
+    """Start a server with the default settings, and run the session."""
+    for name in list(os.environ):
+        if name.startswith("HOLDFAST_") and name != "HOLDFAST_BIN":
+            del os.environ[name]
     with tempfile.TemporaryDirectory() as folder, holdfast.Server(folder) as server:
         run_session(Path(sys.argv[1]), server.uri)
 

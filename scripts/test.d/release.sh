@@ -37,9 +37,8 @@ service_accounts() {
 # The recipes for moving in, with the real programs.
 other_stores() {
     local PATH=$target/stores/bin:$PATH
-    # The machine's own Postgres may lack pgvector.
-    { command -v initdb && [ -e "$(pg_config --sharedir)/extension/vector.control" ]; } ||
-        from_conda stores "$target/stores/bin/initdb" pgvector postgresql || return 1
+    # The full path rules out the machine's own Postgres, which may lack pgvector.
+    from_conda stores "$target/stores/bin/initdb" pgvector postgresql || return 1
     e2e tests/e2e/external/test_moving_in.py
 }
 
@@ -67,11 +66,6 @@ encrypted() {
 release_parts=(e2e encrypted sdk vault sso stores cluster simulation moments log drills regions upgrade machines copy limits index arm helm package soak)
 
 release_part() {
-    # Only the end-to-end tests read this variable. A server would refuse it as an unknown setting.
-    case $1 in
-        e2e | cluster) export HOLDFAST_DATA ;;
-        *) export -n HOLDFAST_DATA ;;
-    esac
     case $1 in
         e2e) HOLDFAST_LARGE=1 HOLDFAST_ERASURE_OF_LOGS=1 HOLDFAST_GEOMETRY_SHAPES=100 HOLDFAST_ROUND_TRIPS=200 step e2e e2e ;;
         encrypted)
