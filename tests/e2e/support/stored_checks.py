@@ -1,7 +1,7 @@
 """What a released version has stored opens with this one, whole and unchanged, and so does a backup of it.
 
-Each archive in `tests/released/` is what was left when a server with the data of `stored_data.py` and
-`stored_texts.py` was killed, or a backup of that server.
+Each archive in `tests/released/` is what was left when a server with the data of `stored_data.py`, `stored_texts.py`
+and `stored_tenants.py` was killed, or a backup of that server.
 """
 
 from contextlib import closing, contextmanager
@@ -9,11 +9,12 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+import stored_tenants
 import stored_texts
 from cluster import ALL_ROLES, run_cluster, share_folder
 from exact import assert_hits, best, recall, scores, sparse_scores
 from pymilvus import MilvusClient
-from released import LATER_VERSIONS, unpack
+from released import LATER_VERSIONS, VERSIONS_WITH_NAMESPACES, unpack
 from server import Server, run_holdfast
 from stored_data import ALIVE, BITS, ROWS, UPSERTED, VECTORS, row, store
 
@@ -204,6 +205,18 @@ class StoredDataChecks:
             assert client.describe_user(stored_texts.USER)["roles"] == (stored_texts.ROLE,)
             (granted,) = client.describe_role(stored_texts.ROLE)["privileges"]
             assert (granted["privilege"], granted["object_name"]) == ("CollectionReadOnly", "texts")
+
+    def test_each_namespace_has_its_own_rows(self, stored, client):
+        *_, version = stored
+        if version not in VERSIONS_WITH_NAMESPACES:
+            assert not client.has_collection("tenants")
+            return
+        assert sorted(client.list_partitions("tenants")) == sorted(stored_tenants.ALIVE)
+        for namespace, keys in (stored_tenants.ALIVE | {stored_tenants.DROPPED: []}).items():
+            found = client.query("tenants", filter="id >= 0", output_fields=["*"], namespace=namespace)
+            assert list(found) == [stored_tenants.row(namespace, key) for key in keys]
+            hits = client.search("tenants", [[0.0, 0.0]], limit=3, namespace=namespace)[0]
+            assert [hit["id"] for hit in hits] == list(keys[:3])
 
     def test_new_writes_join_the_old_ones(self, stored):
         server, restart, *_ = stored

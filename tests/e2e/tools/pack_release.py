@@ -6,6 +6,7 @@ import tempfile
 from pathlib import Path
 
 import stored_data
+import stored_tenants
 import stored_texts
 from cluster import ALL_ROLES, run_cluster, share_folder
 from server import PROJECT, Server, run_holdfast
@@ -15,9 +16,10 @@ INDEXES = {"HOLDFAST_COORDINATOR__INDEX_ROWS_MIN": "1"}
 
 
 def store(uri: str) -> None:
-    """Stores both parts of the data."""
+    """Stores all parts of the data."""
     stored_data.store(uri)
     stored_texts.store(uri)
+    stored_tenants.store(uri)
 
 
 def pack(name: str, folder: Path, *entries: str) -> None:
