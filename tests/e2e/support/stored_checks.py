@@ -14,7 +14,7 @@ import stored_texts
 from cluster import ALL_ROLES, run_cluster, share_folder
 from exact import assert_hits, best, recall, scores, sparse_scores
 from pymilvus import MilvusClient
-from released import LATER_VERSIONS, VERSIONS_WITH_NAMESPACES, unpack
+from released import LATER_VERSIONS, VERSIONS_WITHOUT_NAMESPACES, unpack
 from server import Server, run_holdfast
 from stored_data import ALIVE, BITS, ROWS, UPSERTED, VECTORS, row, store
 
@@ -29,6 +29,7 @@ def standalone(folder: Path, version: str | None, servers: list[Server]):
         unpack(f"standalone-{version}", server.data_dir)
     else:
         store(server.start().uri)
+        stored_tenants.store(server.uri)
         server.kill9()
     try:
         yield server.start(), server.restart
@@ -208,7 +209,7 @@ class StoredDataChecks:
 
     def test_each_namespace_has_its_own_rows(self, stored, client):
         *_, version = stored
-        if version not in VERSIONS_WITH_NAMESPACES:
+        if version in VERSIONS_WITHOUT_NAMESPACES:
             assert not client.has_collection("tenants")
             return
         assert sorted(client.list_partitions("tenants")) == sorted(stored_tenants.ALIVE)
