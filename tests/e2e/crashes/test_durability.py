@@ -244,7 +244,7 @@ def test_kill_9_at_any_moment_loses_nothing_acknowledged(start_server):
 
 @pytest.mark.slow
 @pytest.mark.timeout(1800)
-def test_a_million_rows_answer_after_a_restart(start_server):
+def test_a_million_rows_answer_five_seconds_after_a_restart(start_server):
     if not os.environ.get("HOLDFAST_LARGE"):
         pytest.skip(
             "set HOLDFAST_LARGE=1 (and HOLDFAST_BIN to a release build) to load 1 000 000 rows of 128 dimensions"
@@ -269,3 +269,4 @@ def test_a_million_rows_answer_after_a_restart(start_server):
     took = time.monotonic() - began
     assert hits[0]["id"] == key
     print(f"first answer {took:.2f} s after the start")
+    assert took <= 5.0
