@@ -1,7 +1,7 @@
 """What a released version has stored opens with this one, whole and unchanged, and so does a backup of it.
 
-Each archive in `tests/released/` is what was left when a server with the data of `stored_data.py`, `stored_texts.py`
-and `stored_tenants.py` was killed, or a backup of that server.
+Each archive in `tests/released/` is what was left when a server was killed, or a backup of that server. The README in
+that folder says which data the archives of each release have.
 """
 
 from contextlib import closing, contextmanager
