@@ -148,6 +148,59 @@ def test_own_backups_the_oldest_base_and_filtered_records_are_repaired(start_ser
     assert not list(store.glob("own-backups/own@*/*"))
 
 
+@pytest.mark.parametrize("harm", [Path.unlink, flip])
+def test_garbage_collection_keeps_the_window_until_its_oldest_base_is_repaired(start_server, harm):
+    # The window begins after the first flush, so only its oldest base names that manifest.
+    server = start_server(env=ON_COMMAND | {"HOLDFAST_RECOVERY__WINDOW": "0s"})
+    store = server.data_dir / "objects"
+    with closing(MilvusClient(server.uri)) as client:
+        fill(client, "books")
+    server.stop()
+    server.env["HOLDFAST_RECOVERY__WINDOW"] = "1h"
+    server.start()
+    wait_until("the base has a copy", lambda: list(store.glob("copies/*/*/*.base")), timeout=120)
+    with closing(MilvusClient(server.uri)) as client:
+        client.insert("books", rows([100]))
+        before = moment()
+        client.delete("books", ids=[0])
+        client.flush("books")
+        client.drop_collection("books")
+    server.stop()
+    harm(min(store.glob("history/*/*.base")))
+    server.env |= {
+        "HOLDFAST_COORDINATOR__GC_INTERVAL": "200ms",
+        "HOLDFAST_COORDINATOR__GC_GRACE": "3s",
+        "HOLDFAST_STREAM_NODE__ARCHIVE_CLEANUP_INTERVAL": "200ms",
+    }
+    server.start()
+
+    with closing(MilvusClient(server.uri)) as client:
+        garbage = store / "data" / str(fill(client, "garbage"))
+        assert garbage.exists()
+        client.alter_collection_properties("garbage", {"recovery.window": "0s"})
+        client.drop_collection("garbage")
+        wait_until("later garbage is collected", lambda: not garbage.exists(), timeout=120)
+        assert scrub(server)[0] == 1
+        code, findings = scrub(server, "--repair")
+        assert code == 0, findings
+        Operator(server, None).run("restore", "collection", "books", "--at", before, "--as", "earlier")
+        assert keys(client, "earlier") == [*ROWS, 100]
+
+
+def test_a_trim_gives_up_a_lost_base_and_its_copy(start_server):
+    server = start_server(env=ON_COMMAND)
+    store = server.data_dir / "objects"
+    wait_until("the base has a copy", lambda: list(store.glob("copies/*/*/*.base")), timeout=120)
+    with closing(MilvusClient(server.uri)) as client:
+        fill(client, "books")
+    base = min(store.glob("history/*/*.base"))
+    base.unlink()
+    assert scrub(server)[0] == 1
+    Operator(server, None).run("store", "trim", "--keep", "0s")
+    assert not (store / "copies" / base.relative_to(store)).exists()
+    assert scrub(server) == (0, [])
+
+
 def test_a_full_pass_ends_although_no_run_of_the_server_is_long_enough(start_server):
     server = start_server(env={"HOLDFAST_SCRUB__QUICK_INTERVAL": "0s"})
     with closing(MilvusClient(server.uri)) as client:

@@ -349,12 +349,12 @@ impl History {
     /// The position after which the archive of a channel is needed; `None` if nothing is kept.
     ///
     /// # Errors
-    /// The oldest base can't be read.
+    /// Neither the oldest base nor its copy can be read.
     pub async fn archive_needed_after(&self, channel: ChannelId) -> Result<Option<Lsn>, LoadError> {
-        let Some(oldest) = self.list().await?.oldest_base() else {
+        let Some(oldest) = self.list_with_copies().await?.oldest_base() else {
             return Ok(None);
         };
-        Ok(Some(self.base(oldest).await?.checkpoint(channel)))
+        Ok(Some(self.base_or_copy(oldest).await?.checkpoint(channel)))
     }
 
     /// Deletes the history that is not needed to restore any moment from one of the `horizons` on,
@@ -398,9 +398,13 @@ impl History {
     /// # Errors
     /// The object is missing or damaged, or a store is unreachable.
     pub async fn read(&self, entry: Entry) -> Result<Vec<StoredKey>, LoadError> {
+        let name = entry.name(self.timeline().await?.number);
+        self.read_named(&name).await
+    }
+
+    async fn read_named(&self, name: &str) -> Result<Vec<StoredKey>, LoadError> {
         let timeline = self.timeline().await?;
-        let name = entry.name(timeline.number);
-        let bytes = self.manifests.store().get_named(&name).await?;
+        let bytes = self.manifests.store().get_named(name).await?;
         Ok(decode(timeline, &bytes).map_err(|problem| StorageError::damaged(&name, problem))?)
     }
 }

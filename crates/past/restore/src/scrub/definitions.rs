@@ -22,7 +22,8 @@ use crate::RestoreService;
 const FROM_COPY: &str = "replaced by its second copy";
 
 impl RestoreService {
-    /// Puts a missing oldest base back, before garbage collection takes the next one for the beginning.
+    /// Reports a missing oldest base without waiting for the next scrub, and puts it back if automatic
+    /// repairs are on.
     pub(crate) async fn repair_oldest_base(&self) {
         let request = ScrubRequest {
             repairs: self.repairs_by_itself(),

@@ -239,7 +239,7 @@ impl RestoreService {
         let earlier = self.parts.catalog.snapshot();
         // A collection whose drop can't be read from the history keeps its files, because that
         // object may be repaired.
-        let (listing, _) = self.window.history.list_expected().await?;
+        let listing = self.window.history.list_repairable().await?;
         // Take the snapshot after the listing and between changes, so that it has the outcome of
         // every listed change.
         let (snapshot, ()) = self.parts.catalog.at_rest(|| ()).await;

@@ -126,6 +126,18 @@ impl History {
         Ok((listing, inventory))
     }
 
+    /// Lists the history that garbage collection must respect. Unlike [`Self::list_expected`], this
+    /// includes a lost base that can be restored from its copy, and the changes after that base.
+    ///
+    /// # Errors
+    /// A store is unreachable.
+    pub async fn list_repairable(&self) -> Result<Listing, LoadError> {
+        let inventory = self.inventory().await?;
+        let mut listing = self.list_with_copies().await?;
+        inventory.complete(&mut listing);
+        Ok(listing)
+    }
+
     /// Reads all bases and changes, and returns those that are missing or damaged.
     ///
     /// # Errors
@@ -198,7 +210,7 @@ impl History {
         if inventory.0.is_empty() {
             return Ok(());
         }
-        let oldest = self.list().await?.oldest_base();
+        let oldest = self.list_with_copies().await?.oldest_base();
         let is_gone = |ts: Timestamp| oldest.is_none_or(|base| ts <= base.ts);
         let mut txn = Txn::new();
         for change in inventory.0.values().filter(|change| is_gone(change.ts)) {

@@ -3,13 +3,15 @@
 //!
 //! **Invariant:** a copy is deleted before its base and the changes after it. So a copy without its base
 //! shows a loss.
+//!
+//! Until a lost or damaged base is repaired, its copy decides what must not be deleted.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use holdfast_types::{Code, Coded};
 
-use super::{Entry, History, decode};
+use super::{Base, Entry, FOLDER, History, Listing, decode};
 use crate::manifests::LoadError;
 
 /// A copy has the name of its base, in this folder.
@@ -45,7 +47,7 @@ impl History {
         let store = self.manifests.store();
         let timeline = self.timeline().await?;
         for copy in store.list_named(COPIES).await? {
-            let base = copy.split_once('/').unwrap_or_default().1;
+            let base = base_of(&copy);
             if let Some((_, entry)) = Entry::parse(base).filter(|(of, _)| *of == timeline.number)
                 && !store.has_named(base).await?
                 && store.has_named(&copy).await?
@@ -63,6 +65,34 @@ impl History {
     pub async fn restore_base(&self, entry: Entry) -> Result<bool, LoadError> {
         let (base, copy) = self.names_of(entry).await?;
         self.duplicate(&copy, &base).await
+    }
+
+    /// Lists the history as it will be once a lost base is restored from its copy.
+    pub(super) async fn list_with_copies(&self) -> Result<Listing, LoadError> {
+        let store = self.manifests.store();
+        // List the copies last: if a base was pruned, its copy is gone by then.
+        let mut names = store.list_named(FOLDER).await?;
+        for copy in store.list_named(COPIES).await? {
+            let base = base_of(&copy).to_owned();
+            if !names.contains(&base) && self.intact(&copy).await?.is_some() {
+                names.push(base);
+            }
+        }
+        Ok(Listing::new(self.timeline().await?.number, names))
+    }
+
+    /// Reads a base, or its copy if the base is missing or damaged. Without an intact copy, returns
+    /// the error of the base.
+    pub(super) async fn base_or_copy(&self, entry: Entry) -> Result<Base, LoadError> {
+        let damage = match self.base(entry).await {
+            Err(error) if error.code() == Code::Corrupt => error,
+            read => return read,
+        };
+        let (_, copy) = self.names_of(entry).await?;
+        match self.read_named(&copy).await {
+            Err(error) if error.code() == Code::Corrupt => Err(damage),
+            keys => Base::from_keys(keys?),
+        }
     }
 
     pub(super) async fn delete_copies_except(&self, base: Option<Entry>) -> Result<(), LoadError> {
@@ -105,4 +135,9 @@ impl History {
         let copy = format!("{COPIES}/{base}");
         Ok((base, copy))
     }
+}
+
+/// Returns the name of a base, given the name of its copy.
+fn base_of(copy: &str) -> &str {
+    copy.split_once('/').unwrap_or_default().1
 }

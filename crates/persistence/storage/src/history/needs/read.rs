@@ -14,7 +14,8 @@ use crate::{
 
 impl History {
     /// Finds what the bases in `listing` need from `firsts` on. Also returns the errors of damaged
-    /// bases and manifests, which no restore can use, and which therefore keep no files.
+    /// bases and manifests, which no restore can use, and which therefore keep no files. A base
+    /// with an intact copy does not count as damaged.
     ///
     /// # Errors
     /// A store is unreachable. Then it is unknown what is needed, and nothing may be deleted.
@@ -27,7 +28,7 @@ impl History {
         let mut damage = Vec::new();
         let bases: BTreeSet<Entry> = listing.bases().collect();
         for entry in bases.into_iter().rev() {
-            if let Some(base) = readable(self.base(entry).await, &mut damage)? {
+            if let Some(base) = readable(self.base_or_copy(entry).await, &mut damage)? {
                 self.read_into(&mut needs, entry, &base, &mut damage)
                     .await?;
             }
