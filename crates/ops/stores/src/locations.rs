@@ -11,9 +11,10 @@ use std::{
 use futures::{FutureExt, future::BoxFuture};
 use holdfast_backup::{Lifecycle, Location, OpenLocation, StorageClass};
 use holdfast_row_files::{Files, Place as ImportPlace};
+use holdfast_storage::LocalFolder;
 use holdfast_storage_s3::{Credentials, Options, lifecycle};
 use holdfast_types::{Code, Failure};
-use object_store::{ObjectStore, local::LocalFileSystem, path::Path as ObjectPath};
+use object_store::{ObjectStore, path::Path as ObjectPath};
 
 use crate::store::{StoreConfig, credentials, place_credentials};
 
@@ -72,8 +73,7 @@ impl Locations {
 
     fn folder(&self, path: &Path) -> Result<Arc<dyn ObjectStore>, Failure> {
         let path = self.apart(path)?;
-        let files = LocalFileSystem::new_with_prefix(&path).map_err(|e| unusable(&path, &e))?;
-        let files = files.with_automatic_cleanup(true).with_fsync(true);
+        let files = LocalFolder::open(&path).map_err(|e| unusable(&path, &e))?;
         Ok(Arc::new(files))
     }
 

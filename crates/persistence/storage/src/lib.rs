@@ -6,6 +6,7 @@
 //! | [`paths`]      | object names, and the only way to make one                                  |
 //! | [`store`]      | durable create-once puts, verified reads, memory-mapped reads               |
 //! | [`transfer`]   | objects between this store and another one                                  |
+//! | `local_folder` | objects as files, with large writes that don't hold up the log              |
 //! | `map`          | memory-mapped files, and what happens to lost pages                         |
 //! | `cache`        | local copies of remote objects and of their blocks, within a budget         |
 //! | `cipher`       | encrypts and decrypts objects part by part                                  |
@@ -49,6 +50,7 @@ pub mod error;
 pub mod gc;
 pub mod history;
 pub mod imported;
+mod local_folder;
 pub mod manifest;
 pub mod manifests;
 mod map;
@@ -71,6 +73,7 @@ mod uncommitted;
 pub use cache::{Block, CacheOptions, PinnedBlocks, RangedObject, evict_obsolete_copies};
 pub use codec::{decode_manifest, encode_manifest};
 pub use error::StorageError;
+pub use local_folder::LocalFolder;
 pub use manifest::{
     Bounds, DeleteLogEntry, FileEntry, IndexEntry, Manifest, Previous, SegmentEntry, StoredBounds,
 };

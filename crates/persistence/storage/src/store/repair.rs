@@ -8,7 +8,7 @@ use holdfast_proto::internal::node::DamagedObject;
 use holdfast_types::Failure;
 use object_store::ObjectStoreExt;
 
-use super::{Backing, ListedObject, Shared, Store, blocking, check_hash, location};
+use super::{Backing, ListedObject, Store, blocking, check_hash, location, mapping::Shared};
 use crate::{
     Digest, ObjectInfo, ObjectPath, StorageError, cipher, codec, map,
     paths::FOLDERS,
