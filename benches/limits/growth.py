@@ -19,7 +19,7 @@ import clients
 import numpy as np
 from container import MIB, Container
 from pymilvus import MilvusClient
-from setup import Finding, Setup, case, target
+from setup import Finding, Setup, at_most, case, target
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "ann"))
 
@@ -267,6 +267,22 @@ def ten_times_the_rows(setup: Setup) -> Iterator[Finding]:
         for what, searches in both.items():
             yield searches.cost(what)
         yield target("CPU time of ten times the rows", ratio, 2, "times")
+
+
+@case
+def restart_with_many_rows(setup: Setup) -> Iterator[Finding]:
+    """The first answer after a crash, with 1,000,000 flushed rows of 128 dimensions"""
+    base = clients.vectors_of(9, setup.rows or 1_000_000, 128)
+    key = len(base) - 17
+    with setup.container(AMPLE) as container:
+        with contextlib.closing(fill(setup, container, base)) as client:
+            client.flush(NAME, timeout=600)
+        container.crash()
+        began = time.monotonic()
+        container.start()
+        found = MilvusClient(container.uri).search(NAME, [base[key]], limit=1)[0].ids
+        yield at_most("from the start to the first answer", time.monotonic() - began, 5, "s")
+        yield Finding("the row nearest to a stored vector", str(found), str([key]), found == [key])
 
 
 def evict(folder: Path) -> None:

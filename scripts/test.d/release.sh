@@ -67,7 +67,7 @@ release_parts=(e2e encrypted sdk vault sso stores cluster simulation moments log
 
 release_part() {
     case $1 in
-        e2e) HOLDFAST_LARGE=1 HOLDFAST_ERASURE_OF_LOGS=1 HOLDFAST_GEOMETRY_SHAPES=100 HOLDFAST_ROUND_TRIPS=200 step e2e e2e ;;
+        e2e) HOLDFAST_ERASURE_OF_LOGS=1 HOLDFAST_GEOMETRY_SHAPES=100 HOLDFAST_ROUND_TRIPS=200 step e2e e2e ;;
         encrypted)
             step encrypted encrypted
             step encrypted-drills "$bin/holdfast-drill" run recovery --encrypted --json "$target/encrypted-drills.json"

@@ -240,33 +240,3 @@ def test_kill_9_at_any_moment_loses_nothing_acknowledged(start_server):
             break
         assert kill < 3 * KILLS, "there were too few writes to prove anything"
     print(f"{kill} kills, {acknowledged} acknowledged writes, {sum(len(w.model) for w in writers)} rows left")
-
-
-@pytest.mark.slow
-@pytest.mark.timeout(1800)
-def test_a_million_rows_answer_five_seconds_after_a_restart(start_server):
-    if not os.environ.get("HOLDFAST_LARGE"):
-        pytest.skip(
-            "set HOLDFAST_LARGE=1 (and HOLDFAST_BIN to a release build) to load 1 000 000 rows of 128 dimensions"
-        )
-    import numpy as np
-
-    server = start_server()
-    client = MilvusClient(server.uri)
-    client.create_collection("c", dimension=128, metric_type="L2", consistency_level="Strong")
-    rng = np.random.default_rng(9)
-    for start in range(0, 1_000_000, 10_000):
-        vectors = rng.standard_normal((10_000, 128)).astype(np.float32)
-        client.insert("c", [{"id": start + i, "vector": vectors[i]} for i in range(10_000)])
-    client.flush("c", timeout=600)
-    probe, key = vectors[17], start + 17
-    client.close()
-    server.kill9()
-    began = time.monotonic()
-    server.start(timeout=60)
-    client = MilvusClient(server.uri)
-    hits = client.search("c", [probe], limit=1)[0]
-    took = time.monotonic() - began
-    assert hits[0]["id"] == key
-    print(f"first answer {took:.2f} s after the start")
-    assert took <= 5.0
