@@ -25,7 +25,19 @@ from pathlib import Path
 from setup import CASES, Setup
 
 # Each of these files registers its cases. They run in this order.
-for file in ("latency", "budget", "tenants", "growth", "churn", "partition_key", "max_sim", "bucket", "everything"):
+FILES = (
+    "latency",
+    "budget",
+    "json_documents",
+    "tenants",
+    "growth",
+    "churn",
+    "partition_key",
+    "max_sim",
+    "bucket",
+    "everything",
+)
+for file in FILES:
     importlib.import_module(file)
 
 
