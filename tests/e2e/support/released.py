@@ -10,8 +10,8 @@ RELEASED = PROJECT / "tests" / "released"
 VERSIONS = ("56486f7", "383e80d7", "b55654ea", "f709db80")
 #: The first release had no backups, texts or users.
 LATER_VERSIONS = VERSIONS[1:]
-#: Namespaces came with 0.5.0.
-VERSIONS_WITHOUT_NAMESPACES = VERSIONS[:4]
+#: Namespaces and the division by vector came with format level 4.
+VERSIONS_BEFORE_LEVEL_4 = VERSIONS[:4]
 
 
 def unpack(name: str, folder: Path) -> Path:

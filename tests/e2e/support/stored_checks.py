@@ -9,12 +9,13 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+import stored_divided
 import stored_tenants
 import stored_texts
 from cluster import ALL_ROLES, run_cluster, share_folder
 from exact import assert_hits, best, recall, scores, sparse_scores
 from pymilvus import MilvusClient
-from released import LATER_VERSIONS, VERSIONS_WITHOUT_NAMESPACES, unpack
+from released import LATER_VERSIONS, VERSIONS_BEFORE_LEVEL_4, unpack
 from server import Server, run_holdfast
 from stored_data import ALIVE, BITS, ROWS, UPSERTED, VECTORS, row, store
 
@@ -209,7 +210,7 @@ class StoredDataChecks:
 
     def test_each_namespace_has_its_own_rows(self, stored, client):
         *_, version = stored
-        if version in VERSIONS_WITHOUT_NAMESPACES:
+        if version in VERSIONS_BEFORE_LEVEL_4:
             assert not client.has_collection("tenants")
             return
         assert sorted(client.list_partitions("tenants")) == sorted(stored_tenants.ALIVE)
@@ -218,6 +219,22 @@ class StoredDataChecks:
             assert list(found) == [stored_tenants.row(namespace, key) for key in keys]
             hits = client.search("tenants", [[0.0, 0.0]], limit=3, namespace=namespace)[0]
             assert [hit["id"] for hit in hits] == list(keys[:3])
+
+    def test_a_divided_shard_is_searched_in_its_near_segments(self, stored, client):
+        server, _, kind, version = stored
+        name = stored_divided.NAME
+        if version is None or version in VERSIONS_BEFORE_LEVEL_4:
+            assert not client.has_collection(name)
+            return
+        assert [r["id"] for r in client.query(name, filter="id >= 0", output_fields=["id"])] == stored_divided.ALIVE
+        keys = stored_divided.ALIVE[::50]
+        visits = "holdfast_query_node_searched_segments_total"
+        before = server.metric(visits)
+        hits = client.search(name, stored_divided.VECTORS[keys], limit=1)
+        assert [one[0]["id"] for one in hits] == keys
+        # In a cluster, another node may have done the search.
+        if kind is not cluster:
+            assert 0 < (server.metric(visits) - before) / len(keys) < len(client.list_persistent_segments(name))
 
     def test_new_writes_join_the_old_ones(self, stored):
         server, restart, *_ = stored

@@ -6,6 +6,7 @@ import tempfile
 from pathlib import Path
 
 import stored_data
+import stored_divided
 import stored_tenants
 import stored_texts
 from cluster import ALL_ROLES, run_cluster, share_folder
@@ -16,10 +17,16 @@ INDEXES = {"HOLDFAST_COORDINATOR__INDEX_ROWS_MIN": "1"}
 
 
 def store(uri: str) -> None:
-    """Stores all parts of the data."""
+    """Stores the parts of the data that need no special settings."""
     stored_data.store(uri)
     stored_texts.store(uri)
     stored_tenants.store(uri)
+
+
+def remove_division_settings(server: Server) -> None:
+    """Stops a server, which will start without the settings that keep its segments tiny."""
+    server.stop()
+    server.env = {name: value for name, value in server.env.items() if name not in stored_divided.ENV}
 
 
 def pack(name: str, folder: Path, *entries: str) -> None:
@@ -35,9 +42,11 @@ def pack(name: str, folder: Path, *entries: str) -> None:
 
 def standalone_and_backup(folder: Path, commit: str) -> None:
     """The data directory of a server that was killed, and a place with a backup of it."""
-    server = Server(folder / "data", folder / "log", env=INDEXES).start()
+    server = Server(folder / "data", folder / "log", env=INDEXES | stored_divided.ENV).start()
     try:
-        store(server.uri)
+        stored_divided.store(server.uri, server.data_dir / "objects")
+        remove_division_settings(server)
+        store(server.start().uri)
         backup = ("backup", "create", "all", "--to", str(folder / "backups"), "--server", server.grpc_address)
         run_holdfast(*backup, timeout=120).check_returncode()
     finally:
@@ -52,9 +61,13 @@ def cluster(folder: Path, commit: str) -> None:
     def prepare(cluster):
         share_folder(cluster)
         for node in cluster.nodes:
-            node.env |= INDEXES
+            node.env |= INDEXES | stored_divided.ENV
 
     with run_cluster(folder, ALL_ROLES, [], prepare, patient=False) as running:
+        stored_divided.store(running.nodes[0].uri, folder / "objects")
+        for node in running.nodes:
+            remove_division_settings(node)
+        running.start_missing()
         store(running.nodes[0].uri)
         for node in running.nodes:
             node.kill9()
