@@ -85,7 +85,7 @@ def main() -> None:
             print(f"the server's resident memory: {server.resident_bytes() >> 20} MiB")
         finally:
             server.stop()
-        [model] = Path(folder).glob("data/models/*/*")
+        [model] = (file.parent for file in Path(folder).glob("data/models/*/*/tokenizer.json"))
         theirs, their_seconds = min((by_onnxruntime(model, texts, batch) for batch in (1, 16)), key=lambda it: it[1])
     cosine = float((ours * theirs).sum(axis=1).min())
     print(f"texts per CPU second: {len(texts) / our_seconds:.1f}, onnxruntime {len(texts) / their_seconds:.1f}")
