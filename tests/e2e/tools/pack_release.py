@@ -14,6 +14,16 @@ from server import PROJECT, Server, run_holdfast
 
 #: Indexes are built even for these few rows.
 INDEXES = {"HOLDFAST_COORDINATOR__INDEX_ROWS_MIN": "1"}
+#: The oldest etcd that the tests run with. No etcd opens the data directory of a later version.
+OLDEST_ETCD = "3.4"
+
+
+def check_etcd_version() -> None:
+    """Exits unless every etcd of the tests can open what the etcd on the PATH stores."""
+    output = subprocess.run(["etcd", "--version"], capture_output=True, text=True, check=True).stdout
+    version = output.splitlines()[0].split()[-1]
+    if not version.startswith(f"{OLDEST_ETCD}."):
+        sys.exit(f"etcd {OLDEST_ETCD} can't open the data of etcd {version}: put etcd {OLDEST_ETCD} first on the PATH")
 
 
 def store(uri: str) -> None:
@@ -76,6 +86,7 @@ def cluster(folder: Path, commit: str) -> None:
 
 
 if __name__ == "__main__":
+    check_etcd_version()
     for make in (standalone_and_backup, cluster):
         with tempfile.TemporaryDirectory() as scratch:
             make(Path(scratch), sys.argv[1])
