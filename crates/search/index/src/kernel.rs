@@ -47,6 +47,18 @@ pub(crate) fn ordered(distance: f32) -> f32 {
     }
 }
 
+/// Whether searches should use 512-bit instructions.
+///
+/// After even a few of them, Intel processors before Ice Lake lower their clock for longer than a
+/// search takes. That slows the rest of the request more than the kernels gain. VBMI2 identifies
+/// the processors that keep their speed.
+#[cfg(target_arch = "x86_64")]
+pub(crate) fn prefers_avx512() -> bool {
+    is_x86_feature_detected!("avx512f")
+        && is_x86_feature_detected!("avx512bw")
+        && is_x86_feature_detected!("avx512vbmi2")
+}
+
 /// Runs `work`, compiled for AVX2 if the processor has it. For plain loops, which then use registers
 /// of twice the size. Closures and what they call must be inlined for that. Results are the same.
 #[inline(always)]

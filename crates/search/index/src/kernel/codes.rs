@@ -29,8 +29,6 @@ enum DotKernel {
     #[cfg(target_arch = "x86_64")]
     Vnni,
     #[cfg(target_arch = "x86_64")]
-    Avx512,
-    #[cfg(target_arch = "x86_64")]
     Avx2,
     #[cfg(target_arch = "aarch64")]
     Neon,
@@ -41,11 +39,8 @@ impl DotKernel {
     fn detect() -> Self {
         #[cfg(target_arch = "x86_64")]
         {
-            if is_x86_feature_detected!("avx512f") && is_x86_feature_detected!("avx512bw") {
-                if is_x86_feature_detected!("avx512vnni") {
-                    return Self::Vnni;
-                }
-                return Self::Avx512;
+            if super::prefers_avx512() && is_x86_feature_detected!("avx512vnni") {
+                return Self::Vnni;
             }
             if is_x86_feature_detected!("avx2") {
                 return Self::Avx2;
@@ -68,7 +63,7 @@ pub(crate) struct CodeQuery {
     /// The absolute values of `narrow`. Only for AVX2.
     #[cfg(target_arch = "x86_64")]
     sizes: Vec<u8>,
-    /// The same values as `narrow`. Only for the kernels that multiply 16-bit values.
+    /// The same values as `narrow`. Only for the plain kernel, which multiplies 16-bit values.
     wide: Vec<i16>,
     bias: i32,
 }
@@ -97,8 +92,6 @@ impl CodeQuery {
             DotKernel::Vnni => {}
             #[cfg(target_arch = "x86_64")]
             DotKernel::Avx2 => self.sizes = self.narrow.iter().map(|c| c.unsigned_abs()).collect(),
-            #[cfg(target_arch = "x86_64")]
-            DotKernel::Avx512 => self.wide = self.narrow.iter().map(|&c| i16::from(c)).collect(),
             #[cfg(target_arch = "aarch64")]
             DotKernel::Neon => {}
             DotKernel::Plain => self.wide = self.narrow.iter().map(|&c| i16::from(c)).collect(),
@@ -126,9 +119,6 @@ impl CodeQuery {
             // 64.
             #[cfg(target_arch = "x86_64")]
             DotKernel::Vnni => unsafe { x86::vnni(codes, &self.narrow) },
-            // SAFETY: `detect` found the features. `wide` is as long as `codes`, a multiple of 64.
-            #[cfg(target_arch = "x86_64")]
-            DotKernel::Avx512 => unsafe { x86::avx512(codes, &self.wide) },
             // SAFETY: `detect` found the feature. All three slices have the same length, a multiple
             // of 64.
             #[cfg(target_arch = "x86_64")]
@@ -153,9 +143,8 @@ mod x86 {
         _mm_add_epi32, _mm_cvtsi128_si32, _mm_shuffle_epi32, _mm256_add_epi32,
         _mm256_castsi256_si128, _mm256_extracti128_si256, _mm256_loadu_si256, _mm256_madd_epi16,
         _mm256_maddubs_epi16, _mm256_set1_epi8, _mm256_set1_epi16, _mm256_setzero_si256,
-        _mm256_sign_epi8, _mm256_xor_si256, _mm512_add_epi32, _mm512_cvtepu8_epi16,
-        _mm512_dpbusd_epi32, _mm512_loadu_si512, _mm512_madd_epi16, _mm512_reduce_add_epi32,
-        _mm512_setzero_si512,
+        _mm256_sign_epi8, _mm256_xor_si256, _mm512_dpbusd_epi32, _mm512_loadu_si512,
+        _mm512_reduce_add_epi32, _mm512_setzero_si512,
     };
 
     /// # Safety
@@ -172,27 +161,6 @@ mod x86 {
             }
         }
         _mm512_reduce_add_epi32(sum)
-    }
-
-    /// # Safety
-    /// AVX-512F and BW are present. Both slices have the same length, a multiple of 64.
-    #[target_feature(enable = "avx512f,avx512bw")]
-    pub(super) unsafe fn avx512(codes: &[u8], query: &[i16]) -> i32 {
-        let mut a = _mm512_setzero_si512();
-        let mut b = _mm512_setzero_si512();
-        for at in (0..codes.len()).step_by(64) {
-            // SAFETY: `at + 64` is at most the length of both slices.
-            unsafe {
-                let c = _mm512_cvtepu8_epi16(_mm256_loadu_si256(codes.as_ptr().add(at).cast()));
-                let q = _mm512_loadu_si512(query.as_ptr().add(at).cast());
-                a = _mm512_add_epi32(a, _mm512_madd_epi16(c, q));
-                let c =
-                    _mm512_cvtepu8_epi16(_mm256_loadu_si256(codes.as_ptr().add(at + 32).cast()));
-                let q = _mm512_loadu_si512(query.as_ptr().add(at + 32).cast());
-                b = _mm512_add_epi32(b, _mm512_madd_epi16(c, q));
-            }
-        }
-        _mm512_reduce_add_epi32(_mm512_add_epi32(a, b))
     }
 
     /// Returns the inner product with the codes' bias already removed. The byte multiplication
@@ -301,8 +269,8 @@ mod tests {
                 if is_x86_feature_detected!("avx2") {
                     kernels.push(DotKernel::Avx2);
                 }
-                if is_x86_feature_detected!("avx512bw") {
-                    kernels.push(DotKernel::Avx512);
+                if is_x86_feature_detected!("avx512vnni") {
+                    kernels.push(DotKernel::Vnni);
                 }
             }
             for kernel in kernels {

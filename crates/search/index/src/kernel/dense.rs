@@ -7,7 +7,6 @@ use std::sync::LazyLock;
 use simsimd::SpatialSimilarity;
 
 use super::{
-    floats,
     half16::{HalfFloat, HalfKernel},
     scalar,
 };
@@ -15,31 +14,38 @@ use super::{
 /// simsimd returns `None` only if the lengths differ, and every caller ensures that they are equal.
 const EQUAL: &str = "rows and query have the same length";
 
-/// Whether simsimd may be called. It chooses its instructions by what the processor has, without
+/// Whether simsimd is called. It chooses its instructions by what the processor has, without
 /// asking whether the operating system has enabled their registers. Where it has not, a call would
-/// kill the process with SIGILL, so plain loops take over.
-static SIMSIMD_RUNS: LazyLock<bool> = LazyLock::new(|| {
+/// kill the process with SIGILL, so plain loops take over. They also do where simsimd would use
+/// 512-bit instructions that slow the processor down.
+static USES_SIMSIMD: LazyLock<bool> = LazyLock::new(|| {
     #[cfg(target_arch = "x86_64")]
     {
         use simsimd::capabilities::{uses_haswell, uses_ice, uses_skylake};
         // The standard library asks the operating system too.
-        (is_x86_feature_detected!("avx512f") || !(uses_skylake() || uses_ice()))
+        (super::prefers_avx512() || !(uses_skylake() || uses_ice()))
             && (is_x86_feature_detected!("avx2") || !uses_haswell())
     }
     #[cfg(not(target_arch = "x86_64"))]
     true
 });
 
-/// Portable loops that replace simsimd where it can't run.
+/// Portable loops that replace simsimd.
 mod plain {
-    use super::floats;
+    use crate::kernel::{floats, with_wide_vectors};
 
     pub(super) fn dot_f32(a: &[f32], b: &[f32]) -> f32 {
-        floats::dot(a, b)
+        with_wide_vectors(
+            #[inline(always)]
+            || floats::dot(a, b),
+        )
     }
 
     pub(super) fn l2_f32(a: &[f32], b: &[f32]) -> f32 {
-        floats::sum_of(a, b, |a, b| (a - b) * (a - b))
+        with_wide_vectors(
+            #[inline(always)]
+            || floats::sum_of(a, b, |a, b| (a - b) * (a - b)),
+        )
     }
 
     pub(super) fn dot_i8(a: &[i8], b: &[i8]) -> i64 {
@@ -52,14 +58,17 @@ mod plain {
 
     fn sum_of(a: &[i8], b: &[i8], term: impl Fn(i32, i32) -> i32) -> i64 {
         let terms = a.iter().zip(b).map(|(&a, &b)| term(a.into(), b.into()));
-        terms.sum::<i32>().into()
+        with_wide_vectors(
+            #[inline(always)]
+            || terms.sum::<i32>().into(),
+        )
     }
 }
 
 /// Inner product. Accumulates in f32.
 #[inline(always)]
 pub(crate) fn dot_f32(a: &[f32], b: &[f32]) -> f32 {
-    if !*SIMSIMD_RUNS {
+    if !*USES_SIMSIMD {
         return plain::dot_f32(a, b);
     }
     <f32 as SpatialSimilarity>::dot(a, b).expect(EQUAL) as f32
@@ -68,7 +77,7 @@ pub(crate) fn dot_f32(a: &[f32], b: &[f32]) -> f32 {
 /// Squared Euclidean distance. Accumulates in f32.
 #[inline(always)]
 pub(crate) fn l2_f32(a: &[f32], b: &[f32]) -> f32 {
-    if !*SIMSIMD_RUNS {
+    if !*USES_SIMSIMD {
         return plain::l2_f32(a, b);
     }
     <f32 as SpatialSimilarity>::l2sq(a, b).expect(EQUAL) as f32
@@ -78,7 +87,7 @@ pub(crate) fn l2_f32(a: &[f32], b: &[f32]) -> f32 {
 /// up.
 #[inline(always)]
 pub(crate) fn dot_i8(a: &[i8], b: &[i8]) -> i64 {
-    if !*SIMSIMD_RUNS {
+    if !*USES_SIMSIMD {
         return plain::dot_i8(a, b);
     }
     <i8 as SpatialSimilarity>::dot(a, b).expect(EQUAL) as i64
@@ -87,7 +96,7 @@ pub(crate) fn dot_i8(a: &[i8], b: &[i8]) -> i64 {
 /// Exact squared Euclidean distance. It is at most `32_768 * 255^2`, which fits an i32.
 #[inline(always)]
 pub(crate) fn l2_i8(a: &[i8], b: &[i8]) -> i64 {
-    if !*SIMSIMD_RUNS {
+    if !*USES_SIMSIMD {
         return plain::l2_i8(a, b);
     }
     <i8 as SpatialSimilarity>::l2sq(a, b).expect(EQUAL) as i64
@@ -246,16 +255,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plain_loops_give_the_sums_of_simsimd() {
+    fn plain_loops_give_the_exact_sums() {
+        let exact = |a: &[i8], b: &[i8], term: fn(i64, i64) -> i64| -> i64 {
+            let pairs = a.iter().zip(b);
+            pairs.map(|(&a, &b)| term(a.into(), b.into())).sum()
+        };
+        let product = |a, b| a * b;
+        let squared_difference = |a, b| (a - b) * (a - b);
         for dim in [1, 15, 16, 100, 32_768] {
             let a: Vec<i8> = (0..dim).map(|i| (i * 37 + 5) as i8).collect();
             let b: Vec<i8> = (0..dim).map(|i| (i * i + 128) as i8).collect();
-            assert_eq!(plain::dot_i8(&a, &b), dot_i8(&a, &b));
-            assert_eq!(plain::l2_i8(&a, &b), l2_i8(&a, &b));
+            assert_eq!(plain::dot_i8(&a, &b), exact(&a, &b, product));
+            assert_eq!(plain::l2_i8(&a, &b), exact(&a, &b, squared_difference));
             // Small integers, whose sums are exact in any order.
-            let [a, b] = [a, b].map(|x| Vec::from_iter(x.iter().map(|x| f32::from(x % 7))));
-            assert_eq!(plain::dot_f32(&a, &b), dot_f32(&a, &b));
-            assert_eq!(plain::l2_f32(&a, &b), l2_f32(&a, &b));
+            let [a, b] = [a, b].map(|x| Vec::from_iter(x.iter().map(|x| x % 7)));
+            let [x, y] = [&a, &b].map(|x| Vec::from_iter(x.iter().copied().map(f32::from)));
+            assert_eq!(plain::dot_f32(&x, &y), exact(&a, &b, product) as f32);
+            assert_eq!(
+                plain::l2_f32(&x, &y),
+                exact(&a, &b, squared_difference) as f32
+            );
         }
     }
 }

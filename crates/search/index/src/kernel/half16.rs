@@ -55,7 +55,7 @@ impl HalfKernel {
     pub(crate) fn detect() -> Self {
         #[cfg(target_arch = "x86_64")]
         {
-            if is_x86_feature_detected!("avx512f") {
+            if super::prefers_avx512() {
                 return Self::Avx512;
             }
             if is_x86_feature_detected!("avx2")

@@ -74,16 +74,19 @@ impl LookupKernel {
         Self::available()[0]
     }
 
-    /// The kernels that this processor can run, fastest first.
+    /// The kernels that this processor can run, the preferred one first.
     pub(crate) fn available() -> Vec<Self> {
         let mut kernels = Vec::new();
         #[cfg(target_arch = "x86_64")]
         {
+            if is_x86_feature_detected!("avx2") {
+                kernels.push(Self::Avx2);
+            }
             if is_x86_feature_detected!("avx512f") && is_x86_feature_detected!("avx512bw") {
                 kernels.push(Self::Avx512);
             }
-            if is_x86_feature_detected!("avx2") {
-                kernels.push(Self::Avx2);
+            if super::prefers_avx512() {
+                kernels.reverse();
             }
         }
         #[cfg(target_arch = "aarch64")]

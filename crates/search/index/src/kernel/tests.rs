@@ -212,6 +212,10 @@ fn half_precision_paths_agree<T: HalfFloat>(row: &[T]) {
     {
         paths.push(half16::HalfKernel::F16c);
     }
+    #[cfg(target_arch = "x86_64")]
+    if is_x86_feature_detected!("avx512f") {
+        paths.push(half16::HalfKernel::Avx512);
+    }
     for len in 0..=77 {
         let q = &query[..len];
         let r = &row[..len];
