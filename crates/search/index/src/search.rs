@@ -126,7 +126,16 @@ pub trait MemorySource: std::fmt::Debug + Send + Sync {
 
     /// Reserves memory for optional data that speeds up later searches. Returns `None` unless
     /// memory is plentiful. Never blocks.
-    fn reserve_spare(&self, bytes: u64) -> Option<Box<dyn Send + Sync>>;
+    fn reserve_spare(&self, bytes: u64, priority: SparePriority) -> Option<Box<dyn Send + Sync>>;
+}
+
+/// How much optional data gains for the spare memory that it takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SparePriority {
+    /// Small data that saves much time, such as a dictionary.
+    High,
+    /// Large data that saves less, and so must leave room for data of high priority.
+    Low,
 }
 
 impl Cancel {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_index::{Cancel, MemorySource};
+use holdfast_index::{Cancel, MemorySource, SparePriority};
 use holdfast_runtime::{CpuPool, MemoryBudget, MemoryKind};
 
 /// Segments may take at most `1 / SPARE_DIVISOR` of the memory budget as spare memory.
@@ -19,9 +19,14 @@ impl MemorySource for Budget {
         }
     }
 
-    fn reserve_spare(&self, bytes: u64) -> Option<Box<dyn Send + Sync>> {
+    fn reserve_spare(&self, bytes: u64, priority: SparePriority) -> Option<Box<dyn Send + Sync>> {
+        let spare = self.0.total() / SPARE_DIVISOR;
+        let limit = match priority {
+            SparePriority::High => spare,
+            SparePriority::Low => spare / 2,
+        };
         let wanted = self.0.used(MemoryKind::Sealed).saturating_add(bytes);
-        if wanted > self.0.total() / SPARE_DIVISOR {
+        if wanted > limit {
             return None;
         }
         Some(Box::new(
@@ -45,10 +50,18 @@ mod tests {
     #[test]
     fn spare_memory_is_counted_and_ends_at_a_fifth_of_the_budget() {
         let budget = Budget(MemoryBudget::new(1_000));
-        let first = budget.reserve_spare(150);
+        let first = budget.reserve_spare(150, SparePriority::High);
         assert_eq!(budget.0.used(MemoryKind::Sealed), 150);
-        assert!(budget.reserve_spare(51).is_none());
+        assert!(budget.reserve_spare(51, SparePriority::High).is_none());
         drop(first);
-        assert!(budget.reserve_spare(200).is_some());
+        assert!(budget.reserve_spare(200, SparePriority::High).is_some());
+    }
+
+    #[test]
+    fn data_of_low_priority_leaves_half_of_the_spare_memory() {
+        let budget = Budget(MemoryBudget::new(1_000));
+        let _codes = budget.reserve_spare(100, SparePriority::Low).unwrap();
+        assert!(budget.reserve_spare(1, SparePriority::Low).is_none());
+        assert!(budget.reserve_spare(100, SparePriority::High).is_some());
     }
 }

@@ -1,6 +1,9 @@
 //! Schemas, rows and searches for the tests of this crate.
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering::Relaxed},
+};
 
 use arrow_array::{
     Array, ArrayRef, BinaryArray, BooleanArray, FixedSizeBinaryArray, FixedSizeListArray,
@@ -13,7 +16,7 @@ use arrow_array::{
 use arrow_schema::Field;
 use half::{bf16, f16};
 use holdfast_expr::{Predicate, parse};
-use holdfast_index::{DistanceRange, QueryVector};
+use holdfast_index::{Cancel, DistanceRange, MemorySource, QueryVector, SparePriority};
 use holdfast_types::{
     CollectionSchema, DataType, FieldId, FieldSchema, Metric, PartitionId, Pk, SegmentId,
     Timestamp, Value, columns,
@@ -395,4 +398,41 @@ pub(crate) fn hit_ids(hits: &[Hit]) -> Vec<i64> {
             Pk::Str(s) => s.trim_start_matches("key-").parse().unwrap(),
         })
         .collect()
+}
+
+/// Spare memory up to a limit.
+#[derive(Debug, Default)]
+pub(crate) struct Spare {
+    pub(crate) limit: AtomicU64,
+    pub(crate) used: Arc<AtomicU64>,
+    pub(crate) refusals: AtomicU64,
+}
+
+struct Reserved(Arc<AtomicU64>, u64);
+
+impl Drop for Reserved {
+    fn drop(&mut self) {
+        self.0.fetch_sub(self.1, Relaxed);
+    }
+}
+
+impl MemorySource for Spare {
+    fn reserve(&self, _: u64, _: &Cancel) -> Result<Box<dyn Send>, String> {
+        Err("dictionaries and codes take only spare memory".to_owned())
+    }
+
+    fn reserve_spare(&self, bytes: u64, _: SparePriority) -> Option<Box<dyn Send + Sync>> {
+        if self.used.load(Relaxed) + bytes > self.limit.load(Relaxed) {
+            self.refusals.fetch_add(1, Relaxed);
+            return None;
+        }
+        self.used.fetch_add(bytes, Relaxed);
+        Some(Box::new(Reserved(Arc::clone(&self.used), bytes)))
+    }
+}
+
+pub(crate) fn spare(limit: u64) -> (Arc<Spare>, Cancel) {
+    let spare = Arc::new(Spare::default());
+    spare.limit.store(limit, Relaxed);
+    (Arc::clone(&spare), Cancel::new().with_memory(spare))
 }

@@ -13,7 +13,6 @@
 //! together.
 
 mod chunk;
-mod codes;
 mod keys;
 mod max_sim;
 mod read;

@@ -73,8 +73,11 @@ use self::{
 };
 use crate::{
     DamagedSegment, GroupValue, Hit, Holder, IndexFile, SegmentError, SegmentStats,
-    fields::ReadSchema, file::keys::Keys, filter::dictionary::Dictionaries, terms::TermCache,
-    vectors::VectorColumn,
+    fields::ReadSchema,
+    file::keys::Keys,
+    filter::dictionary::Dictionaries,
+    terms::TermCache,
+    vectors::{LazyCodes, VectorColumn},
 };
 
 /// A sealed segment. Only its set of deleted rows can change.
@@ -82,6 +85,9 @@ use crate::{
 pub struct SealedSegment {
     core: Arc<Core>,
     indexes: Vec<Arc<OpenIndex>>,
+    /// The codes for exact searches of each column in `core.vectors`. They are not shared with other
+    /// versions of the segment, so that they are freed when an index arrives.
+    codes: Box<[LazyCodes]>,
 }
 
 /// The part that is shared between versions of a segment with different indexes.
@@ -108,6 +114,15 @@ struct Core {
 }
 
 impl SealedSegment {
+    fn new(core: Arc<Core>, indexes: Vec<Arc<OpenIndex>>) -> Self {
+        let codes = core.vectors.iter().map(|_| LazyCodes::default()).collect();
+        Self {
+            core,
+            indexes,
+            codes,
+        }
+    }
+
     /// The segment's id.
     #[must_use]
     pub fn id(&self) -> SegmentId {
@@ -164,8 +179,8 @@ impl SealedSegment {
     }
 
     /// Memory for the set of deleted rows, the answers to filters, and the heads of files
-    /// that are read by ranges, in bytes. Dictionaries reserve their own memory, and the segment's
-    /// other data is in its files.
+    /// that are read by ranges, in bytes. Dictionaries and codes reserve their own memory, and the
+    /// segment's other data is in its files.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         let filters = FilterCache::bytes_max(self.len());
@@ -250,24 +265,14 @@ impl SealedSegment {
             .cloned()
             .collect();
         indexes.push(index);
-        Ok(Self {
-            core: self.core.clone(),
-            indexes,
-        })
+        Ok(Self::new(self.core.clone(), indexes))
     }
 
     /// The same segment without an index. Rows and deletes are shared.
     #[must_use]
     pub fn without_index(&self, id: IndexId) -> Self {
-        Self {
-            core: self.core.clone(),
-            indexes: self
-                .indexes
-                .iter()
-                .filter(|index| index.id() != id)
-                .cloned()
-                .collect(),
-        }
+        let others = self.indexes.iter().filter(|index| index.id() != id);
+        Self::new(self.core.clone(), others.cloned().collect())
     }
 
     pub(crate) fn keys(&self) -> &Keys {

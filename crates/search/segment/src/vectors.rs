@@ -1,5 +1,6 @@
 //! The vectors of one field: a column without nulls, and the numbers of its rows.
 
+mod codes;
 pub(crate) mod lists;
 mod ranged;
 
@@ -20,8 +21,8 @@ use holdfast_index::{
 use holdfast_types::{FieldSchema, VectorType, columns};
 use roaring::RoaringBitmap;
 
-pub(crate) use self::lists::Lists;
 use self::ranged::RangedVectors;
+pub(crate) use self::{codes::LazyCodes, lists::Lists};
 use crate::{SearchSpec, SegmentError, fields::downcast, minhash::Signatures, sparse_column};
 
 /// The vectors of consecutive rows of a segment. A *position* is the number of a vector, not

@@ -17,11 +17,12 @@ use super::{
     shortlist::{Shortlist, length_from, rounding},
 };
 use crate::{
+    aligned::advise_huge_pages,
     allow::AllowedRows,
     kernel::{
         Scan,
         codes::{self, CodeQuery, PAD},
-        floats, prefetch, with_distance, with_wide_vectors,
+        floats, prefetch, prefetch_line, with_distance, with_wide_vectors,
     },
     rows::{FloatRows, float_query},
     search::{Cancel, Cancelled, DistanceRange, Neighbor, TopK},
@@ -35,6 +36,8 @@ const DIM_MIN: usize = 48;
 const ROWS_PER_HIT_MIN: usize = 4;
 /// Maximum number of rows in the sample that gives the mean.
 const MEAN_SAMPLE: usize = 64;
+/// Number of rows whose codes are prefetched ahead of the one that is being compared.
+const ROWS_AHEAD: usize = 12;
 
 /// The 8-bit codes of rows that have no index. They make exact searches faster, and do not change
 /// their results.
@@ -109,6 +112,7 @@ impl FlatCodes {
             codes: Vec::with_capacity(data.len() * dim.next_multiple_of(PAD)),
             rows: Vec::with_capacity(data.len()),
         };
+        advise_huge_pages(built.codes.spare_capacity_mut());
         let mut row = vec![0.0; dim];
         let mut codes = vec![0; dim];
         for i in 0..data.len() {
@@ -252,11 +256,17 @@ impl<'a> Intervals<'a> {
         })
     }
 
+    /// The codes of a row.
+    #[inline(always)]
+    fn stored(&self, row: usize) -> &[u8] {
+        let stride = self.query.stride();
+        &self.codes.codes[row * stride..][..stride]
+    }
+
     #[inline(always)]
     fn of(&self, row: usize) -> (f32, f32) {
         let x = self.codes.rows[row];
-        let stride = self.query.stride();
-        let dot = self.query.dot(&self.codes.codes[row * stride..][..stride]);
+        let dot = self.query.dot(self.stored(row));
         let middle = self.base + self.per_square * x.square + self.per_dot * (x.step * dot as f32);
         let radius = (self.slack + self.slack_per_square * x.square)
             + (self.per_length * x.length + self.per_error * x.error);
@@ -267,13 +277,18 @@ impl<'a> Intervals<'a> {
     /// first.
     fn candidates(
         &self,
-        rows: impl Iterator<Item = usize>,
+        rows: impl Iterator<Item = usize> + Clone,
         k: usize,
         within: &DistanceRange,
         cancel: &Cancel,
     ) -> Result<Vec<Neighbor>, Cancelled> {
         let mut list = Shortlist::new(k, self.codes.rows.len(), within);
+        let mut ahead = rows.clone().skip(ROWS_AHEAD);
         for (seen, row) in rows.enumerate() {
+            if let Some(ahead) = ahead.next() {
+                prefetch(self.stored(ahead));
+                prefetch_line(&self.codes.rows[ahead]);
+            }
             if seen % ROWS_PER_POLL == 0 {
                 cancel.check()?;
             }

@@ -28,7 +28,7 @@ use crate::{
     },
     rotation::{random_signs, rotate},
     rows::normalise,
-    search::{Cancel, Cancelled},
+    search::{Cancel, Cancelled, SparePriority},
 };
 
 /// A scan derives the codes of at least this many rows, in a quarter of a millisecond.
@@ -103,8 +103,9 @@ struct Reserved {
 impl Reserved {
     /// Allocates a zeroed array. `None` if the budget has no spare memory.
     fn zeros(words: usize, cancel: &Cancel) -> Option<Self> {
+        let bytes = (words * size_of::<u32>()) as u64;
         let memory = match cancel.memory() {
-            Some(source) => Some(source.reserve_spare((words * size_of::<u32>()) as u64)?),
+            Some(source) => Some(source.reserve_spare(bytes, SparePriority::High)?),
             None => None,
         };
         Some(Self {

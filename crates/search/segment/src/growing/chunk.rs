@@ -17,7 +17,6 @@ use holdfast_types::{
     time::visible,
 };
 
-use super::codes::LazyCodes;
 use crate::{
     FilterMethod, SearchSpec, SegmentError,
     explain::FilterTrace,
@@ -25,7 +24,7 @@ use crate::{
     filter::{self, TextMatches, dictionary::Dictionaries},
     table::{self, RowChunk},
     terms::TermCache,
-    vectors::{self, VectorColumn},
+    vectors::{self, LazyCodes, VectorColumn},
 };
 
 /// Maximum rows of a merged chunk.
@@ -283,10 +282,18 @@ impl Chunk {
             .map(|(_, vectors)| vectors)
     }
 
-    /// The codes for this search, if the chunk is searched often enough to have some.
-    pub(super) fn codes(&self, spec: &SearchSpec) -> Option<&FlatCodes> {
+    /// The codes for a search of `passing` vectors, if the chunk is searched often enough to have some.
+    pub(super) fn codes(&self, spec: &SearchSpec, passing: usize) -> Option<&FlatCodes> {
         let at = self.vectors.iter().position(|(id, _)| *id == spec.field)?;
-        self.codes[at].for_search(&self.vectors[at].1, spec)
+        self.codes[at].for_search(&self.vectors[at].1, spec, passing, None)
+    }
+
+    /// The cost of a search of `passing` vectors, in comparisons of full vectors.
+    pub(super) fn scan_cost(&self, spec: &SearchSpec, passing: usize) -> usize {
+        let at = self.vectors.iter().position(|(id, _)| *id == spec.field);
+        at.map_or(0, |at| {
+            self.codes[at].scan_cost(&self.vectors[at].1, spec, passing)
+        })
     }
 
     pub(super) fn codes_bytes(&self) -> usize {

@@ -7,7 +7,7 @@ use holdfast_expr::Predicate;
 use holdfast_index::{AllowedRows, BATCH_QUERIES, BitSet, Cancel, Neighbor, TermStatistics};
 use holdfast_types::{FieldId, Namespace, Pk, PkList, RowIdx, Timestamp, TtlCutoff};
 
-use super::{GrowingSegment, chunk::Chunk, codes, locate};
+use super::{GrowingSegment, chunk::Chunk, locate};
 use crate::{
     FoundRow, Hit, Holder, MatchingRows, Method, QuerySpec, Rows, SearchSpec, SearchWork,
     SegmentError, TermSpec,
@@ -108,8 +108,8 @@ impl GrowingSegment {
             let passing = column.lists().map_or(bits, |_| &*positions).count();
             total += passing;
             // Codes would be built for the rows of all namespaces.
-            let codes = (passing >= codes::ROWS_MIN && !is_batch && self.only.is_none())
-                .then(|| chunk.codes(spec))
+            let codes = (!is_batch && self.only.is_none())
+                .then(|| chunk.codes(spec, passing))
                 .flatten();
             let base = numbering.add(chunk.base() as u32, column);
             searched.push((base, column, positions, codes));
@@ -195,10 +195,10 @@ impl GrowingSegment {
     pub fn search_cost(&self, spec: &SearchSpec) -> Option<u64> {
         // Do not wait for the lock, which a large write holds for a long time.
         let state = self.state.try_read()?;
-        let compared = state.chunks.iter().map(|chunk| match chunk.codes_bytes() {
-            0 => chunk.len(),
-            _ => chunk.len() / codes::SPEEDUP,
-        });
+        let compared = state
+            .chunks
+            .iter()
+            .map(|chunk| chunk.scan_cost(spec, chunk.len()));
         let (compared, rows) = match &self.only {
             Some(only) => (only.len(), only.len()),
             None => (compared.sum(), state.rows),

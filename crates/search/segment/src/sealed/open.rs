@@ -203,7 +203,7 @@ impl SealedSegment {
             .chain(ranged_indexes.map(|(of, lists)| OpenIndex::ranged(&core, &of, lists)))
             .map(|index| index.map(Arc::new))
             .collect::<Result<_, _>>()?;
-        Ok(Self { core, indexes })
+        Ok(Self::new(core, indexes))
     }
 }
 

@@ -1,9 +1,12 @@
 //! Decides whether a vector search uses an index, and estimates what it costs.
 
-use holdfast_index::{HnswEffort, IvfIndex, RecallTarget};
+use holdfast_index::{BATCH_QUERIES, HnswEffort, IvfIndex, RecallTarget};
 
 use super::{SealedSegment, beam::Beam, indexes::VectorIndex, visibility::RowSet};
-use crate::{SearchParams, SearchSpec, vectors::VectorColumn};
+use crate::{
+    SearchParams, SearchSpec,
+    vectors::{LazyCodes, VectorColumn},
+};
 
 /// A segment with fewer vectors than this is searched exactly, unless the search is large.
 pub(super) const FLAT_ROWS: usize = 4_096;
@@ -52,9 +55,12 @@ impl SealedSegment {
             None => live,
             Some(filter) => self.passing_max(filter)?.min(live),
         };
-        let vectors = core.vectors(spec.field).ok()?.positions();
+        let column = core.vectors(spec.field).ok()?;
+        let vectors = column.positions();
         let compared = match self.plan_among(spec, vectors, passing, rows_searched) {
-            Plan::Nothing | Plan::Flat => passing,
+            Plan::Nothing | Plan::Flat => self
+                .flat_codes(spec)
+                .map_or(passing, |codes| codes.scan_cost(column, spec, passing)),
             Plan::Index(VectorIndex::Ivf(index)) => {
                 let lists = match (nprobe(index, spec), spec.params.recall) {
                     (None, Some(recall)) => index.typical_lists(recall, spec.top_k, passing),
@@ -87,6 +93,16 @@ impl SealedSegment {
             spec.cost_of(&schema, compared)?
                 .saturating_add(selecting as u64),
         )
+    }
+
+    /// The codes for an exact search. `None` if it has so many queries that a matrix product is faster.
+    pub(super) fn flat_codes(&self, spec: &SearchSpec) -> Option<&LazyCodes> {
+        let at = self
+            .core
+            .vectors
+            .iter()
+            .position(|(id, _)| *id == spec.field)?;
+        (spec.queries.len() <= BATCH_QUERIES / 2).then(|| &self.codes[at])
     }
 
     /// The plan for a search of this segment alone.

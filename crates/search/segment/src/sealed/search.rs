@@ -7,8 +7,8 @@ use std::{
 };
 
 use holdfast_index::{
-    AllowedRows, BitSet, Cancel, DistanceRange, Estimates, HnswEffort, IvfIndex, IvfSearch,
-    Neighbor, QueryVector, TermStatistics,
+    AllowedRows, BitSet, Cancel, DistanceRange, Estimates, FlatCodes, HnswEffort, IvfIndex,
+    IvfSearch, Neighbor, QueryVector, TermStatistics,
 };
 use holdfast_types::Metric;
 
@@ -23,8 +23,13 @@ use super::{
 };
 use crate::{
     FilterMethod, GroupValue, Hit, Method, SearchSpec, SearchWork, SegmentError, TermSpec,
-    by_element::Numbering, error::all, explain::FilterTrace, grouping, minhash::Signatures, rows,
-    vectors::VectorColumn,
+    by_element::Numbering,
+    error::all,
+    explain::FilterTrace,
+    grouping,
+    minhash::Signatures,
+    rows,
+    vectors::{LazyCodes, VectorColumn},
 };
 
 /// An exact search prefetches up to this number of vectors. More of them lie close enough together
@@ -82,7 +87,7 @@ impl SealedSegment {
         let plan = self.plan(spec, &column, &allowed);
         let mut search = VectorSearch::new(spec, &column, allowed, plan, cancel);
         search.prefetch = if_needed(prefetch);
-        search.prefetch_passing(prefetch);
+        search.prepare_scan(self.flat_codes(spec), prefetch);
         let numbering = Numbering::of(&column);
         let answers = all(spec.queries.iter().map(|query| {
             let found: Vec<(Neighbor, Option<GroupValue>)> = match &spec.group_by {
@@ -181,12 +186,14 @@ impl SealedSegment {
         if spec.within.from != Bound::Unbounded {
             search.prefetch = if_needed(prefetch);
         }
-        search.prefetch_passing(prefetch);
+        search.prepare_scan(self.flat_codes(spec), prefetch);
         let lists = spec.queries.iter();
         let lists = lists.map(|query| search.candidates(query, beam, prefetch));
         Ok(Candidates {
             lists: match search.plan {
-                Plan::Flat if !column.is_ranged() => search.flat_batch()?,
+                Plan::Flat if !column.is_ranged() && search.codes.is_none() => {
+                    search.flat_batch()?
+                }
                 _ => all(lists)?,
             },
             hits_max: beam.map_or(usize::MAX, |beam| beam.hits_max),
@@ -305,6 +312,8 @@ struct VectorSearch<'a> {
     /// Number of allowed rows that have a vector.
     passing: usize,
     plan: Plan<'a>,
+    /// The codes by which an exact search rules out most rows.
+    codes: Option<&'a FlatCodes>,
     /// Prefetches the vectors that an index compares during its own search.
     prefetch: Option<Prefetch<'a>>,
     cancel: &'a Cancel,
@@ -326,15 +335,24 @@ impl<'a> VectorSearch<'a> {
             passing: passing_vectors(column, &allowed),
             plan,
             allowed,
+            codes: None,
             prefetch: None,
             cancel,
             work: Cell::new((Method::Skipped, 0)),
         }
     }
 
-    /// Prefetches the vectors of an exact search, if only a few pass the filter.
-    fn prefetch_passing(&self, prefetch: Prefetch<'_>) {
-        if let (Plan::Flat, Some(rows)) = (&self.plan, self.allowed.some())
+    /// Gets the codes for an exact search. Without codes, prefetches the vectors if only a few pass
+    /// the filter.
+    fn prepare_scan(&mut self, codes: Option<&'a LazyCodes>, prefetch: Prefetch<'_>) {
+        if !matches!(self.plan, Plan::Flat) {
+            return;
+        }
+        let memory = self.cancel.memory();
+        self.codes =
+            codes.and_then(|it| it.for_search(self.column, self.spec, self.passing, memory));
+        if self.codes.is_none()
+            && let Some(rows) = self.allowed.some()
             && self.passing <= PREFETCHED_MAX
         {
             let positions = rows
@@ -467,7 +485,13 @@ impl<'a> VectorSearch<'a> {
         let allow = positions
             .as_deref()
             .map_or(AllowedRows::All, AllowedRows::Bits);
-        self.column.nearest(query, self.spec, allow, k, self.cancel)
+        let Some(codes) = self.codes else {
+            return self.column.nearest(query, self.spec, allow, k, self.cancel);
+        };
+        let SearchSpec { metric, within, .. } = self.spec;
+        let data = self.column.data()?;
+        let found = codes.search(&data, query, *metric, allow, k, within, self.cancel)?;
+        Ok(self.column.to_rows(found))
     }
 
     /// The exact hits of all query vectors.

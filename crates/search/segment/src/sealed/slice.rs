@@ -90,10 +90,7 @@ impl SealedSegment {
 
             scalars: Scalars::Slice(Arc::clone(core), rows),
         };
-        Ok(Some(Arc::new(Self {
-            core: Arc::new(slice),
-            indexes: Vec::new(),
-        })))
+        Ok(Some(Arc::new(Self::new(Arc::new(slice), Vec::new()))))
     }
 }
 

@@ -23,6 +23,7 @@ use crate::{
 
 mod candidates;
 mod elements;
+mod flat_codes;
 mod planned;
 mod prefilters;
 mod pruning;

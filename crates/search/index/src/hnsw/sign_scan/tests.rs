@@ -10,8 +10,8 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use super::*;
 use crate::{
-    BitSet, Cancel, DistanceRange, HnswParams, MemorySource, QueryVector, SearchMethod, VectorData,
-    build_hnsw, flat_search, kernel::with_distance, rows::float_query,
+    BitSet, Cancel, DistanceRange, HnswParams, MemorySource, QueryVector, SearchMethod,
+    SparePriority, VectorData, build_hnsw, flat_search, kernel::with_distance, rows::float_query,
 };
 
 /// Number of rows, chosen so that the last block is not full.
@@ -151,7 +151,7 @@ impl MemorySource for Spare {
         Err("a scan must not wait for memory".to_owned())
     }
 
-    fn reserve_spare(&self, bytes: u64) -> Option<Box<dyn Send + Sync>> {
+    fn reserve_spare(&self, bytes: u64, _: SparePriority) -> Option<Box<dyn Send + Sync>> {
         let mut left = self.0.lock().unwrap();
         *left = left.checked_sub(bytes)?;
         Some(Box::new(()))

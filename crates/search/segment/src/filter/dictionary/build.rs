@@ -3,7 +3,7 @@
 use ahash::AHashMap;
 use arrow_array::{Array, ArrayRef, cast::AsArray};
 use holdfast_expr::{FieldAccess, PathStep};
-use holdfast_index::Cancel;
+use holdfast_index::{Cancel, SparePriority};
 use holdfast_types::DataType;
 use serde_json::Value as Json;
 
@@ -141,7 +141,8 @@ impl Builder<'_> {
             && let Some(memory) = self.cancel.memory()
         {
             let more = bytes + bytes / 8 - self.reserved_bytes;
-            self.reservations.push(memory.reserve_spare(more as u64)?);
+            self.reservations
+                .push(memory.reserve_spare(more as u64, SparePriority::High)?);
             self.reserved_bytes += more;
         }
         Some(())
@@ -153,7 +154,7 @@ impl Builder<'_> {
         let bytes = values.bytes() + elements.bytes() + codes.capacity() * size_of::<u32>();
         drop(self.reservations);
         let memory = match self.cancel.memory() {
-            Some(memory) => Some(memory.reserve_spare(bytes as u64)?),
+            Some(memory) => Some(memory.reserve_spare(bytes as u64, SparePriority::High)?),
             None => None,
         };
         Some(Dictionary {

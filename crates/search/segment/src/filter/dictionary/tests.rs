@@ -1,21 +1,18 @@
 //! Tests that dictionaries agree with row-by-row evaluation, are built only when they pay off, and
 //! stay within their memory.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering::Relaxed},
-};
+use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 use arrow_array::{ArrayRef, Int64Array, RecordBatch, StringArray};
 use holdfast_expr::{FieldAccess, Predicate};
-use holdfast_index::{BitSet, Cancel, MemorySource};
+use holdfast_index::{BitSet, Cancel};
 use holdfast_types::{CollectionSchema, DataType, FieldSchema, Lsn, PkList, Timestamp, columns};
 use proptest::{collection::vec, option, prelude::*, sample::select};
 
 use super::{Dictionaries, Dictionary, cache::PATHS_MAX, plan};
 use crate::{
     QuerySpec, fields, filter,
-    fixture::{self, ID, field, predicate, schema_of},
+    fixture::{self, ID, field, predicate, schema_of, spare},
 };
 
 /// Values that are written the same in JSON and in filters.
@@ -252,43 +249,6 @@ fn filters_on_declared_fields_give_the_answers_of_the_rows() {
         "i32 in {:?}",
         (0..1_000).step_by(2).collect::<Vec<_>>()
     ));
-}
-
-/// Spare memory up to a limit.
-#[derive(Debug, Default)]
-struct Spare {
-    limit: AtomicU64,
-    used: Arc<AtomicU64>,
-    refusals: AtomicU64,
-}
-
-struct Reserved(Arc<AtomicU64>, u64);
-
-impl Drop for Reserved {
-    fn drop(&mut self) {
-        self.0.fetch_sub(self.1, Relaxed);
-    }
-}
-
-impl MemorySource for Spare {
-    fn reserve(&self, _: u64, _: &Cancel) -> Result<Box<dyn Send>, String> {
-        Err("dictionaries take only spare memory".to_owned())
-    }
-
-    fn reserve_spare(&self, bytes: u64) -> Option<Box<dyn Send + Sync>> {
-        if self.used.load(Relaxed) + bytes > self.limit.load(Relaxed) {
-            self.refusals.fetch_add(1, Relaxed);
-            return None;
-        }
-        self.used.fetch_add(bytes, Relaxed);
-        Some(Box::new(Reserved(Arc::clone(&self.used), bytes)))
-    }
-}
-
-fn spare(limit: u64) -> (Arc<Spare>, Cancel) {
-    let spare = Arc::new(Spare::default());
-    spare.limit.store(limit, Relaxed);
-    (Arc::clone(&spare), Cancel::new().with_memory(spare))
 }
 
 #[test]
