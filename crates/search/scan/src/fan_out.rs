@@ -9,10 +9,7 @@ use holdfast_runtime::CpuPool;
 use holdfast_segment::{QuerySpec, RowRef, SealedSegment, SegmentError, TermSpec, gather};
 use holdfast_types::{Code, CollectionSchema, Failure, FieldId, FieldSchema, RowIdx, SegmentId};
 
-use crate::{
-    CancelOnDrop, Readable, memory::within_budget, ranges, readable::read_files,
-    search::SHORT_COST_MAX,
-};
+use crate::{CancelOnDrop, Readable, memory::within_budget, ranges, search::SHORT_COST_MAX};
 
 /// A fetch counts as short if it has at most this many values, and at most [`SHORT_BYTES_MAX`]
 /// bytes.
@@ -66,8 +63,7 @@ pub(crate) async fn query_each<S: Readable, T: Send + 'static>(
     let cancel = within_budget(pool, Cancel::new());
     let tried = pool.run_short(move || {
         let left = segments.iter().try_fold(SHORT_COST_MAX, |left, segment| {
-            let segment = segment.sealed()?;
-            let cost = read_files(segment, || Ok(segment.query_cost(&query))).ok()??;
+            let cost = segment.query_cost(&query)?;
             left.checked_sub(cost)?.checked_sub(SEGMENT_COST)
         });
         match left {

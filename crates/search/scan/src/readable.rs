@@ -26,6 +26,9 @@ pub trait Readable: Send + Sync + 'static {
     ) -> Result<(Vec<Vec<Hit>>, SearchWork), Failure>;
     /// About how many vector elements a search compares, if that is known in advance.
     fn search_cost(&self, spec: &SearchSpec) -> Option<u64>;
+    /// The time of [`Self::find`] or [`Self::count`] in the unit of [`Self::search_cost`], if that is
+    /// known in advance.
+    fn query_cost(&self, spec: &QuerySpec) -> Option<u64>;
     /// The segment, if it is a sealed one.
     fn sealed(&self) -> Option<&SealedSegment> {
         None
@@ -75,6 +78,10 @@ macro_rules! readable {
 
             fn search_cost(&self, spec: &SearchSpec) -> Option<u64> {
                 <$segment>::search_cost(self, spec)
+            }
+
+            fn query_cost(&self, spec: &QuerySpec) -> Option<u64> {
+                $checked(self, || Ok(<$segment>::query_cost(self, spec))).ok()?
             }
 
             fn find(&self, spec: &QuerySpec, cancel: &Cancel) -> Result<Vec<FoundRow>, Failure> {

@@ -17,12 +17,14 @@
 //! | `elements`  | evaluates conditions on the elements of structs      |
 //! | [`ranges`]  | rules out all rows by the ranges of their values     |
 //! | [`dictionary`] | answers conditions without reading the rows       |
+//! | [`estimate`] | estimates what a filter will cost                   |
 //! | [`json`]    | extracts paths from JSON text                        |
 //! | [`spatial`] | evaluates conditions on geometries                   |
 //! | [`text`]    | looks for terms in texts                             |
 
 pub(crate) mod dictionary;
 pub(crate) mod elements;
+pub(crate) mod estimate;
 pub(crate) mod json;
 mod leaf;
 mod members;

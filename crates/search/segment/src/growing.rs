@@ -13,6 +13,7 @@
 //! together.
 
 mod chunk;
+mod cost;
 mod keys;
 mod max_sim;
 mod read;

@@ -144,6 +144,10 @@ impl Readable for MemorySegment {
         self.rows.search_cost(spec)
     }
 
+    fn query_cost(&self, spec: &QuerySpec) -> Option<u64> {
+        self.rows.query_cost(spec)
+    }
+
     fn find(&self, spec: &QuerySpec, cancel: &Cancel) -> Result<Vec<FoundRow>, Failure> {
         Readable::find(&self.rows, spec, cancel)
     }

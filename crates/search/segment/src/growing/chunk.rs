@@ -48,7 +48,9 @@ pub(crate) struct Chunk {
     /// Timestamp of each row's earliest delete. Changed only under the segment's write lock.
     deleted: Box<[AtomicU64]>,
     bytes: usize,
-    dictionaries: Dictionaries,
+    /// The part of `bytes` that is in `scalars`.
+    pub(super) scalar_bytes: usize,
+    pub(super) dictionaries: Dictionaries,
     /// Cached term statistics for text searches.
     pub(super) terms: TermCache,
 }
@@ -109,6 +111,7 @@ impl Chunk {
             dictionaries: Dictionaries::new(deleted.len()),
             deleted,
             bytes,
+            scalar_bytes: columns,
             terms: TermCache::default(),
         })
     }
@@ -332,18 +335,24 @@ impl Chunk {
         let TtlCutoff { written, field } = ttl_before.unwrap_or_default();
         let mut words = vec![0_u64; self.len().div_ceil(64)];
         let timestamps: &[u64] = self.timestamps.values();
-        let mut test = |i: usize| {
+        let bit = |i: usize| {
             let inserted = Timestamp(timestamps[i]);
             let counts = visible(inserted, self.deleted(i), at)
                 && written.is_none_or(|expired| inserted > expired);
-            words[i / 64] |= u64::from(counts) << (i % 64);
+            u64::from(counts) << (i % 64)
         };
         match only {
-            None => (0..timestamps.len()).for_each(test),
+            None => {
+                for (word, first) in words.iter_mut().zip((0..).step_by(64)) {
+                    let rows = first..timestamps.len().min(first + 64);
+                    *word = rows.fold(0, |word, i| word | bit(i));
+                }
+            }
             Some(only) => {
                 let first_from = |row| only.partition_point(|it| (*it as usize) < row);
                 for row in &only[first_from(self.base)..first_from(self.base + self.len())] {
-                    test(*row as usize - self.base);
+                    let i = *row as usize - self.base;
+                    words[i / 64] |= bit(i);
                 }
             }
         }

@@ -13,7 +13,7 @@ use crate::{
     SegmentError, TermSpec,
     by_element::{Numbering, elements_of},
     explain::FilterTrace,
-    filter::{self, TextMatches},
+    filter::TextMatches,
     grouping, rows, table,
     vectors::{self, VectorColumn},
 };
@@ -187,29 +187,6 @@ impl GrowingSegment {
             time: Duration::ZERO,
         };
         Ok((answers, work))
-    }
-
-    /// About how many vector elements a search compares. `None` if that is not known in advance, as
-    /// for a filter on JSON.
-    #[must_use]
-    pub fn search_cost(&self, spec: &SearchSpec) -> Option<u64> {
-        // Do not wait for the lock, which a large write holds for a long time.
-        let state = self.state.try_read()?;
-        let compared = state
-            .chunks
-            .iter()
-            .map(|chunk| chunk.scan_cost(spec, chunk.len()));
-        let (compared, rows) = match &self.only {
-            Some(only) => (only.len(), only.len()),
-            None => (compared.sum(), state.rows),
-        };
-        drop(state);
-        let filtering = match &spec.filter {
-            Some(filter) => filter::cost_for(filter, rows)?,
-            None => 0,
-        };
-        let comparing = spec.cost_of(&self.read_schema.get(), compared)?;
-        Some(comparing.saturating_add(filtering))
     }
 
     /// The statistics of terms over the visible rows.

@@ -1,21 +1,17 @@
 //! The rows that passed the filters of recent reads. Rows never change, so an answer holds as long
 //! as the schema does. It ignores deletes, which readers apply afterwards.
 
-use std::{
-    collections::VecDeque,
-    fmt::{self, Write},
-    sync::Arc,
-};
+use std::{collections::VecDeque, sync::Arc};
 
 use holdfast_expr::Predicate;
 use holdfast_index::BitSet;
 use holdfast_types::CollectionSchema;
 use parking_lot::Mutex;
 
+use crate::filter::estimate::{BRIEF_BYTES_MAX, is_brief};
+
 /// Maximum number of cached filters per segment. Each takes one bit per row.
 const FILTERS_MAX: usize = 16;
-/// Longer filters are not cached: they take memory, and are mostly lists of keys that occur once.
-const TEXT_BYTES_MAX: usize = 512;
 /// Minimum rows for caching. A smaller segment evaluates a filter about as fast as it would find
 /// the cached result.
 pub(super) const ROWS_MIN: usize = 1_024;
@@ -37,15 +33,13 @@ impl FilterCache {
         if rows < ROWS_MIN {
             0
         } else {
-            FILTERS_MAX * (rows / 8 + TEXT_BYTES_MAX)
+            FILTERS_MAX * (rows / 8 + BRIEF_BYTES_MAX)
         }
     }
 
     /// Whether the answer to this filter is worth keeping.
     pub(super) fn admits(filter: &Predicate, schema: &CollectionSchema, rows: usize) -> bool {
-        rows >= ROWS_MIN
-            && filter.is_cacheable()
-            && write!(Remaining(TEXT_BYTES_MAX), "{}", filter.to_text(schema)).is_ok()
+        rows >= ROWS_MIN && is_brief(filter, schema)
     }
 
     pub(super) fn get(&self, filter: &Predicate, schema_version: i32) -> Option<Arc<BitSet>> {
@@ -66,15 +60,5 @@ impl FilterCache {
             schema_version,
             rows,
         });
-    }
-}
-
-/// A writer that fails once more than this many bytes are written.
-struct Remaining(usize);
-
-impl Write for Remaining {
-    fn write_str(&mut self, text: &str) -> fmt::Result {
-        self.0 = self.0.checked_sub(text.len()).ok_or(fmt::Error)?;
-        Ok(())
     }
 }

@@ -14,20 +14,13 @@ use crate::{
     by_element::elements_of,
     explain::FilterTrace,
     fields,
-    filter::{self, TextMatches, truth},
+    filter::{
+        self, TextMatches,
+        estimate::{FilterEstimate, is_brief},
+        truth,
+    },
     vectors::VectorColumn,
 };
-
-/// The cost of reading one row from a scalar index, in compared vector elements.
-const LISTED_ROW_COST: u64 = 4;
-
-/// What is known about a filter before it is evaluated.
-pub(super) struct FilterEstimate {
-    /// The cost of evaluating the filter, in the unit of [`SealedSegment::search_cost`].
-    pub(super) cost: u64,
-    /// At most this many keys pass.
-    pub(super) rows_max: usize,
-}
 
 impl SealedSegment {
     /// Estimates the cost of [`Self::prepare_filter`], in the unit of [`Self::search_cost`].
@@ -36,10 +29,6 @@ impl SealedSegment {
     #[must_use]
     pub fn filter_cost(&self, filter: &Predicate) -> Option<u64> {
         let schema = self.schema();
-        let rows = self.len();
-        if rows < filter_cache::ROWS_MIN {
-            return filter::cost_for(filter, rows);
-        }
         if self.core.filters.get(filter, schema.version).is_some() {
             return Some(0);
         }
@@ -47,42 +36,27 @@ impl SealedSegment {
     }
 
     /// Estimates a filter's cost and passing rows without evaluating it. `None` if the cost is
-    /// unpredictable, or the filter is too long to estimate quickly.
+    /// unpredictable, or the filter is too long to estimate quickly and the segment is not small.
     pub(super) fn estimate(&self, filter: &Predicate) -> Option<FilterEstimate> {
         let schema = self.schema();
         let rows = self.len();
-        let dictionaries = &self.core.dictionaries;
-        if !FilterCache::admits(filter, &schema, rows) || dictionaries.is_build_due(filter, &schema)
-        {
-            return None;
+        if !is_brief(filter, &schema) {
+            return FilterEstimate::of_scan(Some(filter), rows)
+                .filter(|_| rows < filter_cache::ROWS_MIN);
         }
-        let mut estimate = FilterEstimate {
-            cost: 0,
-            rows_max: rows,
-        };
-        let mut conjuncts = filter.conjuncts();
-        while let Some(condition) = conjuncts.first() {
-            let keys = condition
-                .pk_equals(schema.primary().id)
-                .map(|keys| (keys.len(), 1));
-            let (cost, rows_max, answered) =
-                match keys.or_else(|| self.look_up(conjuncts, |lists| lists.count())) {
-                    Some((listed, answered)) => (listed as u64 * LISTED_ROW_COST, listed, answered),
-                    None if let Some(lookup) = dictionaries.lookup(condition, &schema) => (
-                        lookup.cost(rows)? as u64 * LISTED_ROW_COST,
-                        lookup.rows_max(),
-                        1,
-                    ),
-                    None => (filter::cost_for(condition, rows)?, rows, 1),
-                };
-            estimate.cost = estimate
-                .cost
-                .saturating_add(cost)
-                .saturating_add(rows as u64 / 16);
-            estimate.rows_max = estimate.rows_max.min(rows_max);
-            conjuncts = &conjuncts[answered..];
-        }
-        Some(estimate)
+        let by_index =
+            |conjuncts: &[Predicate]| match conjuncts.first()?.pk_equals(schema.primary().id) {
+                Some(keys) => Some((keys.len(), 1)),
+                None => self.look_up(conjuncts, |lists| lists.count()),
+            };
+        let scan_cost = |condition: &Predicate| filter::cost_for(condition, rows);
+        FilterEstimate::of_lookups(
+            filter,
+            &schema,
+            &self.core.dictionaries,
+            by_index,
+            scan_cost,
+        )
     }
 
     /// Evaluates and caches a filter that has a [`Self::filter_cost`], so that the cost of a search
@@ -103,7 +77,7 @@ impl SealedSegment {
     /// long.
     pub(super) fn passing_max(&self, filter: &Predicate) -> Option<usize> {
         if self.len() < filter_cache::ROWS_MIN {
-            return filter::cost_for(filter, self.len()).map(|_| self.len());
+            return self.estimate(filter).map(|estimate| estimate.rows_max);
         }
         let known = self.core.filters.get(filter, self.schema().version);
         known.map(|rows| rows.count())

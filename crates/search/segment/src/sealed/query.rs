@@ -6,12 +6,12 @@ use holdfast_types::{FieldId, Namespace, PkList, RowIdx, Timestamp};
 
 use super::{Prefetch, SealedSegment, visibility::RowSet};
 use crate::{
-    FoundRow, Holder, MatchingRows, QuerySpec, Rows, SegmentError, error::all,
-    explain::FilterTrace, filter::TextMatches, table,
+    FoundRow, Holder, MatchingRows, QuerySpec, Rows, SegmentError,
+    error::all,
+    explain::FilterTrace,
+    filter::{TextMatches, estimate::FOUND_ROW_COST},
+    table,
 };
-
-/// The cost of looking up a row's key and timestamp, in compared vector elements.
-const FOUND_ROW_COST: u64 = 2_048;
 
 impl SealedSegment {
     /// The time of [`Self::find`] or [`Self::count`], in the unit of [`Self::search_cost`]. `None` if it

@@ -78,6 +78,11 @@ impl Dictionaries {
         }
     }
 
+    /// The number of rows that each dictionary covers.
+    pub(crate) fn rows(&self) -> usize {
+        self.rows
+    }
+
     /// The lookup of the rows for which a condition is true, if dictionaries answer all of it.
     pub(crate) fn lookup<'p>(
         &self,

@@ -289,6 +289,34 @@ fn the_second_read_of_a_segment_builds_a_dictionary_that_ends_with_the_segment()
 }
 
 #[test]
+fn json_filters_on_unflushed_rows_and_small_segments_have_a_known_cost() {
+    let table = Table::of_digits();
+    let cancel = Cancel::new();
+    let growing = fixture::growing(&table.schema, 1);
+    // The second chunk is too small for a dictionary.
+    for rows in [table.batch.slice(0, 900), table.batch.slice(900, 5)] {
+        growing.append(&rows, Timestamp(1), Lsn(1)).unwrap();
+    }
+    let sealed = fixture::open(&table.schema, 1, growing.seal(&cancel).unwrap());
+    let costs = |filter: &str| {
+        let spec = QuerySpec {
+            filter: Some(predicate(&table.schema, filter)),
+            ..fixture::query_spec()
+        };
+        let costs = [growing.query_cost(&spec), sealed.query_cost(&spec)];
+        growing.count(&spec, &cancel).unwrap();
+        sealed.count(&spec, &cancel).unwrap();
+        costs
+    };
+    let [scan, _] = costs(r#"j["a"] == 1"#);
+    assert_eq!(costs(r#"j["a"] == 2"#), [None; 2], "dictionaries are built");
+    for lookup in costs(r#"j["a"] == 3"#) {
+        assert!(lookup.unwrap() < scan.unwrap() / 5);
+    }
+    assert_eq!(costs(r#"j["a"] like "%1%""#), [None; 2]);
+}
+
+#[test]
 fn without_memory_builds_become_rare_and_succeed_once_there_is_some() {
     let table = Table::of_digits();
     let dictionaries = Dictionaries::new(2_000);
