@@ -174,7 +174,7 @@ impl BitSet {
     }
 
     /// The positions of set bits, ascending.
-    pub fn ones(&self) -> impl Iterator<Item = usize> + Clone + '_ {
+    pub fn ones(&self) -> impl Iterator<Item = usize> + '_ {
         self.words.iter().enumerate().flat_map(|(i, &word)| {
             let mut rest = word;
             std::iter::from_fn(move || {
@@ -247,6 +247,16 @@ pub enum AllowedRows<'a> {
 }
 
 impl AllowedRows<'_> {
+    /// The allowed rows below `len`, ascending.
+    pub(crate) fn to_vec(self, len: usize) -> Vec<u32> {
+        let Self::Bits(bits) = self else {
+            return (0..len as u32).collect();
+        };
+        let mut rows = bits.positions();
+        rows.truncate(rows.partition_point(|&row| (row as usize) < len));
+        rows
+    }
+
     /// Number of allowed rows, up to `len`.
     pub(crate) fn count(&self, len: usize) -> usize {
         match self {

@@ -128,15 +128,27 @@ pub(crate) fn greater<const N: usize>(a: &[f32; N], b: &[f32; N]) -> u32 {
     const { assert!(N <= 32 && N.is_multiple_of(4)) };
     let mut mask = 0;
     #[cfg(target_arch = "x86_64")]
-    for i in 0..N / 4 {
-        use std::arch::x86_64::{_mm_cmpgt_ps, _mm_loadu_ps, _mm_movemask_ps};
-        // SAFETY: every x86-64 processor has SSE, and both arrays have four elements from here.
-        let four = unsafe {
-            let a = a.as_ptr().add(4 * i);
-            let b = b.as_ptr().add(4 * i);
-            _mm_movemask_ps(_mm_cmpgt_ps(_mm_loadu_ps(a), _mm_loadu_ps(b)))
+    for first in (0..N).step_by(16) {
+        use std::arch::x86_64::{
+            _mm_castps_si128, _mm_cmpgt_ps, _mm_loadu_ps, _mm_movemask_epi8, _mm_packs_epi16,
+            _mm_packs_epi32, _mm_setzero_si128,
         };
-        mask |= four.cast_unsigned() << (4 * i);
+        // SAFETY: every x86-64 processor has SSE2, and both arrays have four elements from each
+        // multiple of four below `N`.
+        let sixteen = unsafe {
+            let four = |at: usize| {
+                if at >= N {
+                    return _mm_setzero_si128();
+                }
+                let a = _mm_loadu_ps(a.as_ptr().add(at));
+                let b = _mm_loadu_ps(b.as_ptr().add(at));
+                _mm_castps_si128(_mm_cmpgt_ps(a, b))
+            };
+            let low = _mm_packs_epi32(four(first), four(first + 4));
+            let high = _mm_packs_epi32(four(first + 8), four(first + 12));
+            _mm_movemask_epi8(_mm_packs_epi16(low, high))
+        };
+        mask |= sixteen.cast_unsigned() << first;
     }
     #[cfg(not(target_arch = "x86_64"))]
     for (i, (a, b)) in a.iter().zip(b).enumerate() {

@@ -13,7 +13,7 @@
 use holdfast_types::{Metric, VectorType};
 
 use super::{
-    ROWS_PER_POLL, flat_search,
+    flat_search,
     shortlist::{Shortlist, length_from, rounding},
 };
 use crate::{
@@ -38,6 +38,9 @@ const ROWS_PER_HIT_MIN: usize = 4;
 const MEAN_SAMPLE: usize = 64;
 /// Number of rows whose codes are prefetched ahead of the one that is being compared.
 const ROWS_AHEAD: usize = 12;
+/// Number of rows whose inner products are computed before their intervals. In two short loops, the
+/// processor works on several rows at once.
+const BATCH_ROWS: usize = 64;
 
 /// The 8-bit codes of rows that have no index. They make exact searches faster, and do not change
 /// their results.
@@ -174,13 +177,7 @@ impl FlatCodes {
         let Some(intervals) = helps.then(|| Intervals::new(self, query)).flatten() else {
             return flat_search(data, query, metric, allow, k, within, cancel);
         };
-        let candidates = match allow {
-            AllowedRows::All => intervals.candidates(0..rows, k, within, cancel),
-            AllowedRows::Bits(bits) => {
-                let ones = bits.ones().take_while(|&row| row < rows);
-                intervals.candidates(ones, k, within, cancel)
-            }
-        }?;
+        let candidates = intervals.candidates(&allow.to_vec(rows), k, within, cancel)?;
         let scan = Rescore {
             data,
             candidates: &candidates,
@@ -263,10 +260,10 @@ impl<'a> Intervals<'a> {
         &self.codes.codes[row * stride..][..stride]
     }
 
+    /// The interval of a row, given the inner product of its codes with those of the query.
     #[inline(always)]
-    fn of(&self, row: usize) -> (f32, f32) {
+    fn of(&self, row: usize, dot: i32) -> (f32, f32) {
         let x = self.codes.rows[row];
-        let dot = self.query.dot(self.stored(row));
         let middle = self.base + self.per_square * x.square + self.per_dot * (x.step * dot as f32);
         let radius = (self.slack + self.slack_per_square * x.square)
             + (self.per_length * x.length + self.per_error * x.error);
@@ -277,24 +274,36 @@ impl<'a> Intervals<'a> {
     /// first.
     fn candidates(
         &self,
-        rows: impl Iterator<Item = usize> + Clone,
+        rows: &[u32],
         k: usize,
         within: &DistanceRange,
         cancel: &Cancel,
     ) -> Result<Vec<Neighbor>, Cancelled> {
         let mut list = Shortlist::new(k, self.codes.rows.len(), within);
-        let mut ahead = rows.clone().skip(ROWS_AHEAD);
-        for (seen, row) in rows.enumerate() {
-            if let Some(ahead) = ahead.next() {
-                prefetch(self.stored(ahead));
-                prefetch_line(&self.codes.rows[ahead]);
-            }
-            if seen % ROWS_PER_POLL == 0 {
-                cancel.check()?;
-            }
-            list.offer(row, self.of(row));
+        for first in (0..rows.len()).step_by(BATCH_ROWS) {
+            cancel.check()?;
+            with_wide_vectors(
+                #[inline(always)]
+                || self.offer_batch(&rows[first..], &mut list),
+            );
         }
         Ok(list.into_sorted())
+    }
+
+    /// Offers the first [`BATCH_ROWS`] of `rows` to the list.
+    #[inline(always)]
+    fn offer_batch(&self, rows: &[u32], list: &mut Shortlist) {
+        let mut dots = [0; BATCH_ROWS];
+        for (at, (dot, &row)) in dots.iter_mut().zip(rows).enumerate() {
+            if let Some(&ahead) = rows.get(at + ROWS_AHEAD) {
+                prefetch(self.stored(ahead as usize));
+            }
+            prefetch_line(&self.codes.rows[row as usize]);
+            *dot = self.query.dot(self.stored(row as usize));
+        }
+        for (&dot, &row) in dots.iter().zip(rows) {
+            list.offer(row as usize, self.of(row as usize, dot));
+        }
     }
 }
 

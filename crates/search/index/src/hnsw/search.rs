@@ -286,15 +286,10 @@ impl Search<'_> {
     pub(super) fn allowed_rows(&self) -> Vec<u32> {
         let rows = self.index.len();
         match self.allow {
-            AllowedRows::All => (0..rows as u32).collect(),
-            AllowedRows::Bits(bits) if self.index.has_all_rows() => {
-                let mut ones = bits.positions();
-                ones.truncate(ones.partition_point(|&row| (row as usize) < rows));
-                ones
-            }
-            AllowedRows::Bits(bits) => (0..rows as u32)
+            AllowedRows::Bits(bits) if !self.index.has_all_rows() => (0..rows as u32)
                 .filter(|&row| bits.get(self.index.segment_row(row) as usize))
                 .collect(),
+            allow => allow.to_vec(rows),
         }
     }
 

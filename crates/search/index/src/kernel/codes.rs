@@ -170,6 +170,7 @@ mod x86 {
     ///
     /// # Safety
     /// AVX2 is present. All slices have the same length, a multiple of 64.
+    #[inline]
     #[target_feature(enable = "avx2")]
     pub(super) unsafe fn avx2(codes: &[u8], query: &[i8], sizes: &[u8]) -> i32 {
         let ones = _mm256_set1_epi16(1);

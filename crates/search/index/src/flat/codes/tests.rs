@@ -60,7 +60,8 @@ proptest! {
             let all = flat_search(&data, &query, metric, AllowedRows::All, rows, ALL, &cancel)?;
             if let Some(intervals) = Intervals::new(&codes, &query) {
                 for hit in &all {
-                    let (start, end) = intervals.of(hit.row as usize);
+                    let row = hit.row as usize;
+                    let (start, end) = intervals.of(row, intervals.query.dot(intervals.stored(row)));
                     prop_assert!((start..=end).contains(&hit.distance), "{start} {hit:?} {end}");
                 }
             }
@@ -89,7 +90,8 @@ fn few_rows_are_compared_exactly() {
     for &metric in METRICS {
         let codes = FlatCodes::build(&VectorData::F32 { dim, data }, metric).unwrap();
         let intervals = Intervals::new(&codes, &query).unwrap();
-        let candidates = intervals.candidates(0..2000, 10, ALL, &Cancel::new());
+        let candidates =
+            intervals.candidates(&AllowedRows::All.to_vec(2000), 10, ALL, &Cancel::new());
         assert!(candidates.unwrap().len() < 40, "{metric}");
         let held = codes.codes.capacity() + size_of_val(&*codes.rows) + size_of_val(&*codes.mean);
         assert_eq!(codes.bytes(), held);
