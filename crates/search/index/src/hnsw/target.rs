@@ -20,9 +20,6 @@ pub(super) const ROWS_PER_SLOT: usize = 36;
 /// Maximum number of hits for a walk over blocks. For more, it is no faster than a walk over links,
 /// and misses more of the last hits.
 const BLOCKS_LIMIT_MAX: usize = 40;
-/// A walk that has begun may go this many steps beyond the one that costs as much as a scan of 1-bit
-/// codes. Widening keeps the work so far, while a scan starts over, and may have to derive its codes.
-const STEPS_BEYOND_SCAN: usize = 2;
 /// Maximum beam width. In a wider beam, making room for a node takes longer than finding it.
 const WIDTH_MAX: usize = 8_192;
 /// Minimum beam width in a range with a lower bound. Such a search may be a page of an iterator,
@@ -103,7 +100,6 @@ impl Search<'_> {
         if step.max(step.midpoint(step_of(expected.typical_width()) + 1)) >= last {
             return Ok(None);
         }
-        let last = (last + STEPS_BEYOND_SCAN).min(last.max(last_step(allowed)));
         let mut walk = Widening::new(index, query, distance, by_blocks);
         let mut judge = Judge::new(index, query);
         let mut hits = Vec::new();
