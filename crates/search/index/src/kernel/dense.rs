@@ -255,7 +255,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plain_loops_give_the_exact_sums() {
+    fn plain_loops_and_simsimd_give_the_exact_sums() {
         let exact = |a: &[i8], b: &[i8], term: fn(i64, i64) -> i64| -> i64 {
             let pairs = a.iter().zip(b);
             pairs.map(|(&a, &b)| term(a.into(), b.into())).sum()
@@ -267,9 +267,13 @@ mod tests {
             let b: Vec<i8> = (0..dim).map(|i| (i * i + 128) as i8).collect();
             assert_eq!(plain::dot_i8(&a, &b), exact(&a, &b, product));
             assert_eq!(plain::l2_i8(&a, &b), exact(&a, &b, squared_difference));
+            assert_eq!(plain::dot_i8(&a, &b), dot_i8(&a, &b));
+            assert_eq!(plain::l2_i8(&a, &b), l2_i8(&a, &b));
             // Small integers, whose sums are exact in any order.
             let [a, b] = [a, b].map(|x| Vec::from_iter(x.iter().map(|x| x % 7)));
             let [x, y] = [&a, &b].map(|x| Vec::from_iter(x.iter().copied().map(f32::from)));
+            assert_eq!(plain::dot_f32(&x, &y), dot_f32(&x, &y));
+            assert_eq!(plain::l2_f32(&x, &y), l2_f32(&x, &y));
             assert_eq!(plain::dot_f32(&x, &y), exact(&a, &b, product) as f32);
             assert_eq!(
                 plain::l2_f32(&x, &y),
