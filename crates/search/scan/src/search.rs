@@ -61,7 +61,9 @@ pub async fn search<S: Readable>(
     let left = prepare_filter(pool, &segments, spec).await?;
     let left = segments.iter().try_fold(left, |left, segment| {
         left.checked_sub(match segment.sealed() {
-            Some(sealed) => sealed.search_cost_among(spec, rows)?,
+            Some(sealed) => {
+                read_files(sealed, || Ok(sealed.search_cost_among(spec, rows))).ok()??
+            }
             None => segment.search_cost(spec)?,
         })
     });
