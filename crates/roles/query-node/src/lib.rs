@@ -25,7 +25,7 @@
 //! | [`prewarm_namespace`] | fetching the rows of one namespace in advance                 |
 //! | [`room`]       | room in the local cache, and closing segments to make some           |
 //! | [`reading`]    | the segments of one read, batch by batch                             |
-//! | [`calibration`] | calibrating the indexes of older releases in the background         |
+//! | [`completion`] | deriving what index files lack, in the background                    |
 //! | [`recent`]     | the number of searches in the last minute                            |
 //! | [`opening`]    | segments that are opened, in advance or when a read needs them       |
 //! | [`loader`]     | from entries of a manifest to open segments                          |
@@ -43,8 +43,8 @@
 mod applied;
 mod assignment;
 mod backlog;
-mod calibration;
 mod changes;
+mod completion;
 mod deletes;
 mod follower;
 mod idle;

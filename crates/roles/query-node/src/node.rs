@@ -57,8 +57,8 @@ pub(crate) struct Node {
     pub(crate) opening: Semaphore,
     /// Held by a shard while it loads segments in advance.
     pub(crate) warming: Semaphore,
-    /// Held while indexes are calibrated.
-    pub(crate) calibrating: Arc<Semaphore>,
+    /// Held while indexes are completed in the background.
+    pub(crate) completing: Arc<Semaphore>,
     /// Held while the catalog is compared with what is served, so that an older catalog is never
     /// applied after a newer one.
     comparing: parking_lot::Mutex<()>,
@@ -93,7 +93,7 @@ impl Node {
             unsettled: Unsettled::default(),
             opening: Semaphore::new(OPENING_MAX),
             warming: Semaphore::new(OPENING_MAX),
-            calibrating: Arc::new(Semaphore::new(1)),
+            completing: Arc::new(Semaphore::new(1)),
             comparing: parking_lot::Mutex::default(),
             last_logged: parking_lot::Mutex::default(),
         };

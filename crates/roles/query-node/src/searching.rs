@@ -97,7 +97,7 @@ impl Node {
             };
             counter!("holdfast_query_node_searched_segments_total")
                 .increment((segments.len() * spec.queries.len()) as u64);
-            self.calibrate_later(&segments, &spec);
+            self.complete_indexes_later(&segments, &spec);
             found.push(holdfast_scan::search(&self.components.pool, segments, &spec).await?);
         }
         Ok(merge_hit_lists(found, spec))

@@ -63,7 +63,7 @@ pub use rtree::{RTreeIndex, build_rtree};
 pub use scalar::{RowLists, ScalarIndex, ScalarIndexKind, build_scalar};
 pub use search::{
     Cancel, Cancelled, DistanceRange, MemorySource, Neighbor, SearchMethod, SearchStats,
-    SparePriority,
+    SpareMemory, SparePriority,
 };
 pub use sparse::{
     SparseIndex, SparseScoring, SparseValues, TermStatistics, build_sparse, flat_sparse_search,

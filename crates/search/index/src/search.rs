@@ -138,6 +138,18 @@ pub enum SparePriority {
     Low,
 }
 
+/// A reservation of spare memory, which ends when this is dropped.
+pub struct SpareMemory {
+    /// `None` for work whose memory is not limited.
+    _reservation: Option<Box<dyn Send + Sync>>,
+}
+
+impl std::fmt::Debug for SpareMemory {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SpareMemory").finish_non_exhaustive()
+    }
+}
+
 impl Cancel {
     /// A flag that is not set.
     #[must_use]
@@ -155,6 +167,17 @@ impl Cancel {
     #[must_use]
     pub fn memory(&self) -> Option<&dyn MemorySource> {
         self.1.as_deref()
+    }
+
+    /// Like [`MemorySource::reserve_spare`]. Always succeeds if the work's memory is not limited.
+    #[must_use]
+    pub fn reserve_spare(&self, bytes: usize, priority: SparePriority) -> Option<SpareMemory> {
+        Some(SpareMemory {
+            _reservation: match self.memory() {
+                Some(source) => Some(source.reserve_spare(bytes as u64, priority)?),
+                None => None,
+            },
+        })
     }
 
     /// Sets the flag. Work that uses it ends soon with [`Cancelled`].

@@ -43,6 +43,7 @@ pub use holdfast_index::{Cancel, GraphBuilder};
 pub use holdfast_segment::CancelOnDrop;
 pub use index_kind::{build_of_file, index_build, index_label};
 pub use key_scope::KeyScope;
+pub use memory::within_budget;
 pub use namespace::{in_namespace, prewarm_namespace};
 pub use open::{
     IndexFiles, MappedObjects, apply_delete_logs, check_intact, damaged_file, index_files,

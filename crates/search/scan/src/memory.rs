@@ -36,7 +36,8 @@ impl MemorySource for Budget {
 }
 
 /// Attaches the pool's memory budget to `cancel`, so that segments can reserve from it.
-pub(crate) fn within_budget(pool: &CpuPool, cancel: Cancel) -> Cancel {
+#[must_use]
+pub fn within_budget(pool: &CpuPool, cancel: Cancel) -> Cancel {
     match pool.budget() {
         Some(budget) => cancel.with_memory(Arc::new(Budget(Arc::clone(budget)))),
         None => cancel,

@@ -23,13 +23,13 @@
 //! | `search`     | runs vector searches                                        |
 //! | `max_sim`    | searches by lists of vectors                                |
 //! | `beam`       | divides the hits of a search among its segments             |
-//! | `calibration` | calibrates indexes whose files have no calibration         |
+//! | `completion` | completes an open index with what its file lacks            |
 //! | `candidates` | one exact comparison for all segments of a search           |
 //! | `query`      | query, count and fetch                                      |
 
 mod beam;
-mod calibration;
 mod candidates;
+mod completion;
 mod elements;
 mod expiry;
 mod filter_cache;

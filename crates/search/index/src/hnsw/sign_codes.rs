@@ -2,8 +2,8 @@
 //!
 //! The estimate and its error are those of RaBitQ (Gao and Long, arXiv:2405.12497).
 //!
-//! Files do not hold these codes. Each scan derives a few from the 8-bit codes, until all are there. So
-//! no search waits long, and an index that is never scanned takes no memory for them.
+//! Files do not hold these codes. [`HnswIndex::derive_sign_codes`] derives them from the 8-bit codes.
+//! Until that is called, or if it got no memory, each scan derives a few, so that no search waits long.
 
 use std::{
     slice::ChunksExact,
@@ -28,7 +28,7 @@ use crate::{
     },
     rotation::{random_signs, rotate},
     rows::normalise,
-    search::{Cancel, Cancelled, SparePriority},
+    search::{Cancel, Cancelled, SpareMemory, SparePriority},
 };
 
 /// A scan derives the codes of at least this many rows, in a quarter of a millisecond.
@@ -97,17 +97,13 @@ pub(super) struct Query {
 /// An array together with its reservation in the memory budget.
 struct Reserved {
     words: Aligned<u32>,
-    _memory: Option<Box<dyn Send + Sync>>,
+    _memory: SpareMemory,
 }
 
 impl Reserved {
     /// Allocates a zeroed array. `None` if the budget has no spare memory.
     fn zeros(words: usize, cancel: &Cancel) -> Option<Self> {
-        let bytes = (words * size_of::<u32>()) as u64;
-        let memory = match cancel.memory() {
-            Some(source) => Some(source.reserve_spare(bytes, SparePriority::High)?),
-            None => None,
-        };
+        let memory = cancel.reserve_spare(words * size_of::<u32>(), SparePriority::High)?;
         Some(Self {
             words: Aligned::zeros(words),
             _memory: memory,

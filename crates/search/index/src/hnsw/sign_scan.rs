@@ -22,7 +22,7 @@ use crate::{
         lookup::{BITS_MAX, ROWS},
         ones, with_wide_vectors,
     },
-    search::Cancelled,
+    search::{Cancel, Cancelled},
 };
 
 /// The largest error allowance for 1-bit estimates, in standard deviations. It loses a row at the
@@ -46,6 +46,29 @@ const PREPARATION_ROWS: usize = 100;
 const FIRST_EXTRA: usize = 12;
 
 impl HnswIndex {
+    /// Whether [`Self::derive_sign_codes`] has work to do, and has not been refused the memory for it.
+    #[must_use]
+    pub fn needs_sign_codes(&self) -> bool {
+        let are_missing = |signs: &SignCodes| signs.table().is_none() && !signs.lacks_memory();
+        self.can_have_sign_codes() && self.signs.get().is_none_or(are_missing)
+    }
+
+    /// Derives the 1-bit codes that speed up scans, if there is spare memory and no scan is doing so.
+    ///
+    /// # Errors
+    /// [`Cancelled`] soon after `cancel` is set.
+    pub fn derive_sign_codes(&self, cancel: &Cancel) -> Result<(), Cancelled> {
+        if let Some(codes) = self.codes().filter(|_| self.can_have_sign_codes()) {
+            let signs = self.signs.get_or_init(|| SignCodes::new(self, codes));
+            signs.derive(self, codes, self.len(), cancel)?;
+        }
+        Ok(())
+    }
+
+    fn can_have_sign_codes(&self) -> bool {
+        self.is_quantized() && !self.is_empty() && (DIM_MIN..=BITS_MAX).contains(&self.dim())
+    }
+
     /// Estimates the cost of a search for `k` hits among `passing` rows, given that a walk would
     /// cost `walk`. Both costs are in comparisons of 8-bit codes.
     #[must_use]
@@ -59,7 +82,7 @@ impl HnswIndex {
     }
 
     /// Estimates the cost of a scan as if its 1-bit codes already existed. Plans must assume that,
-    /// because only scans derive the codes.
+    /// because a scan derives those that are missing.
     pub(super) fn scan_cost(&self, passing: usize, k: usize) -> usize {
         if self.signs.get().is_some_and(SignCodes::lacks_memory) {
             passing
@@ -70,7 +93,7 @@ impl HnswIndex {
 
     /// Estimates the cost of a scan, assuming that there is memory for 1-bit codes.
     fn sign_scan_cost(&self, passing: usize, k: usize) -> usize {
-        if !self.is_quantized() || !(DIM_MIN..=BITS_MAX).contains(&self.dim()) {
+        if !self.can_have_sign_codes() {
             return passing;
         }
         let gathered = passing.min(self.gathered_max());

@@ -175,6 +175,18 @@ fn scans_do_without_codes_until_there_is_memory_for_them() {
 }
 
 #[test]
+fn codes_are_derived_before_any_scan_if_there_is_memory() {
+    let index = Rows::new(256, Metric::L2, |_, _, x| x).index;
+    assert!(index.needs_sign_codes());
+    let is_cheap = || index.search_cost(COUNT, COUNT / 4, 10) < COUNT / 4;
+    let no_memory = Cancel::new().with_memory(Arc::<Spare>::default());
+    index.derive_sign_codes(&no_memory).unwrap();
+    assert!(!index.needs_sign_codes() && !is_cheap());
+    index.derive_sign_codes(&Cancel::new()).unwrap();
+    assert!(!index.needs_sign_codes() && is_cheap());
+}
+
+#[test]
 fn a_scan_counts_as_cheap_only_once_its_codes_are_derived() {
     let rows = Rows::new(256, Metric::L2, |_, _, x| x);
     assert_eq!(rows.index.search_cost(COUNT / 2, COUNT, 10), COUNT);

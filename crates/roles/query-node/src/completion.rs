@@ -1,28 +1,28 @@
-//! Calibrates the indexes of older releases in the background, one at a time, once they are searched.
+//! Derives what index files lack, once the indexes are searched. That runs in the background, for one
+//! index at a time. See [`SealedSegment::complete_index`].
 
 use std::sync::Arc;
 
-use holdfast_scan::{CancelOnDrop, check_intact};
+use holdfast_scan::{CancelOnDrop, check_intact, within_budget};
 use holdfast_segment::{SealedSegment, SearchSpec};
 use holdfast_types::Failure;
 
 use crate::node::Node;
 
 impl Node {
-    /// Starts calibrating those of a search's segments that need it, unless a calibration is
-    /// already running.
-    pub(crate) fn calibrate_later(
+    /// Starts completing the indexes of a search's segments, unless others are being completed.
+    pub(crate) fn complete_indexes_later(
         self: &Arc<Self>,
         segments: &[Arc<SealedSegment>],
         spec: &SearchSpec,
     ) {
         let mut lacking = segments
             .iter()
-            .filter(|it| it.needs_calibration(spec))
+            .filter(|it| it.has_incomplete_index(spec))
             .peekable();
         let turn = lacking
             .peek()
-            .and_then(|_| Arc::clone(&self.calibrating).try_acquire_owned().ok());
+            .and_then(|_| Arc::clone(&self.completing).try_acquire_owned().ok());
         let Some(turn) = turn else { return };
         // A segment that waits may be closed meanwhile.
         let lacking: Vec<_> = lacking.map(Arc::downgrade).collect();
@@ -40,12 +40,12 @@ impl Node {
                 };
                 let id = segment.id();
                 match stopping
-                    .run_until_cancelled(node.calibrate(segment, spec.clone()))
+                    .run_until_cancelled(node.complete_index(segment, spec.clone()))
                     .await
                 {
-                    Some(Ok(())) => tracing::info!(segment = %id, "calibrated an index"),
+                    Some(Ok(())) => tracing::debug!(segment = %id, "completed an index"),
                     Some(Err(error)) => {
-                        tracing::warn!(segment = %id, %error, "could not calibrate an index");
+                        tracing::warn!(segment = %id, %error, "could not calibrate an index or derive its codes");
                     }
                     None => return,
                 }
@@ -53,15 +53,15 @@ impl Node {
         });
     }
 
-    async fn calibrate(
+    async fn complete_index(
         &self,
         segment: Arc<SealedSegment>,
         spec: SearchSpec,
     ) -> Result<(), Failure> {
         let cancel = CancelOnDrop::new();
-        let flag = cancel.flag();
+        let flag = within_budget(&self.components.pool, cancel.flag());
         let job = move || {
-            segment.calibrate(&spec, &flag)?;
+            segment.complete_index(&spec, &flag)?;
             check_intact(&segment)
         };
         self.components.pool.run_parallel(job).await?
