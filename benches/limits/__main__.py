@@ -32,6 +32,7 @@ FILES = (
     "tenants",
     "growth",
     "churn",
+    "filters",
     "partition_key",
     "max_sim",
     "bucket",

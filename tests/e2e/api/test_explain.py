@@ -100,3 +100,24 @@ def test_filters_on_dynamic_keys_choose_their_methods_and_keep_their_hits(start_
     assert steps("page > 2 and user == 3", both) == [("user", "dictionary"), ("page", "dictionary")]
     # Half of the rows pass, but none near the query.
     assert steps("x < 0", vectors[:, 0] < 0) == [("x", "scan")]
+
+
+def test_a_selective_pattern_is_matched_only_with_the_nearest_candidates(client, name):
+    vectors = np.random.default_rng(3).standard_normal((20_000, 8), dtype=np.float32)
+    client.create_collection(name, 8, metric_type="L2", consistency_level="Strong")
+    ids = np.arange(len(vectors))
+    # Signatures ignore case, so they can't tell the first two words apart.
+    words = np.select([ids < 300, ids < 900], ["Invoice", "invoice"], "letter")
+    client.insert(name, [{"id": i, "vector": it, "title": f"{words[i]} {i}"} for i, it in enumerate(vectors)])
+    client.flush(name)
+    wait_for_indexes(client, name)
+    for number in range(10_000, 10_012):
+        assert client.query(name, f'title like "% {number}"', ["id"]) == [{"id": number}]
+    client.delete(name, [400])
+
+    params = {"params": {"ef": 200, "explain": True}}
+    hits = client.search(name, [vectors[400]], 'title like "%invoice%"', 5, search_params=params)[0]
+    nearest = np.argsort(((vectors - vectors[400]) ** 2).sum(axis=1))[1:]
+    assert hits.ids == nearest[words[nearest] == "invoice"][:5].tolist()
+    (work,) = hits[0]["entity"]["$explain"]
+    assert ([step["method"] for step in work["filter"]], work["rows_passed"]) == (["post-filter"], 899)

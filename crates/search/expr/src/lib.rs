@@ -31,5 +31,5 @@ pub use error::ExprError;
 pub use memory::parse_bytes;
 pub use predicate::{
     ArithOp, BloomFilter, CompareOp, ContainsMode, FieldAccess, Function, InList, LikePattern,
-    MatchMode, Operand, PathStep, Predicate, Quantifier, Regex, Sample, Substrings,
+    MatchMode, Operand, PathStep, Predicate, Quantifier, Regex, Sample, Substrings, fold_case,
 };

@@ -15,6 +15,7 @@ mod missing_keys;
 mod number;
 mod plan;
 mod regex;
+mod substrings;
 mod text;
 
 use std::sync::Arc;
@@ -26,8 +27,9 @@ pub use self::regex::{MAX_REGEX_BYTES, Regex};
 pub use elements::Quantifier;
 pub use function::{BloomFilter, Function, MAX_BLOOM_BYTES, Sample};
 pub use in_list::InList;
-pub use like::{LikePattern, Substrings};
+pub use like::LikePattern;
 pub use number::{compare_int_float, exact_float, exact_int};
+pub use substrings::{Substrings, fold_case};
 pub(crate) use text::PathText;
 pub use text::PredicateText;
 
@@ -301,6 +303,7 @@ pub enum CompareOp {
 impl CompareOp {
     /// Whether the comparison is true for two values that are in this order.
     #[must_use]
+    #[inline]
     pub fn holds(self, order: std::cmp::Ordering) -> bool {
         match self {
             Self::Eq => order.is_eq(),
@@ -367,6 +370,7 @@ impl ArithOp {
     /// The result for two integers. `None` (unknown) on overflow, on division by zero, and for a
     /// shift that is not by 0 to 63 bits.
     #[must_use]
+    #[inline]
     pub fn integers(self, left: i64, right: i64) -> Option<i64> {
         match self {
             Self::Add => left.checked_add(right),
@@ -385,6 +389,7 @@ impl ArithOp {
     /// The result if one side is a float. `None` (unknown) on division by zero, for integer-only
     /// operations, and if the result is not finite.
     #[must_use]
+    #[inline]
     pub fn floats(self, left: f64, right: f64) -> Option<f64> {
         let result = match self {
             Self::Add => left + right,

@@ -76,7 +76,7 @@ pub struct SearchWork {
     pub method: Method,
     /// Rows of the segment, dead ones included.
     pub rows: u64,
-    /// Visible rows that passed the filter, apart from conditions with [`FilterMethod::PostFilter`].
+    /// Visible rows that passed the filter. With [`FilterMethod::PostFilter`], those that may pass it.
     pub passed: u64,
     /// Distances that were computed or estimated. Not counted for inverted lists.
     pub distances: u64,

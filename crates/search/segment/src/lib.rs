@@ -22,6 +22,7 @@
 //! | [`key_set`]                  | the keys of a stored segment, without its rows            |
 //! | [`past_deletes`]             | the deletes of a stored segment at an earlier time        |
 //! | [`query_vector`]             | reads a stored vector as a query vector                   |
+//! | `built_on_use`               | data that is built once reads would gain from it          |
 //! | `cancel`                     | ends work that nobody waits for                           |
 //! | `file`                       | the file formats; files are verified before they are read |
 //! | `write`                      | writes rows as the files of a segment                     |
@@ -39,6 +40,7 @@
 //! | `sparse_column`              | the columns of sparse vectors                             |
 
 pub mod build;
+mod built_on_use;
 mod by_element;
 mod cancel;
 mod cell;

@@ -4,7 +4,7 @@ mod shift_and;
 
 use shift_and::ShiftAnd;
 
-use super::Regex;
+use super::{Regex, Substrings};
 
 /// A piece with `_` and up to this many characters is tried at each position of a text.
 const SHORT_PIECE_CHARS: usize = 32;
@@ -25,17 +25,6 @@ pub enum LikePattern {
     General(GeneralPattern),
     /// The regular expression of `=~`.
     Regex(Regex),
-}
-
-/// The substrings that every match of a pattern must contain.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Substrings {
-    /// A match contains this string.
-    One(String),
-    /// A match meets all of these requirements. An empty list requires nothing.
-    All(Vec<Substrings>),
-    /// A match meets at least one of these requirements.
-    Any(Vec<Substrings>),
 }
 
 /// A `like` pattern in general form: pieces that are separated by `%`.

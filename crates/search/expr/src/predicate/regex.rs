@@ -4,8 +4,6 @@ mod syntax;
 
 use std::sync::Arc;
 
-use regex_syntax::hir::{Hir, HirKind};
-
 use super::Substrings;
 
 /// Maximum length of a regular expression, in bytes.
@@ -69,7 +67,7 @@ impl Regex {
         Ok(Self(Arc::new(Compiled {
             pattern: pattern.into(),
             matcher,
-            substrings: substrings(&tree),
+            substrings: Substrings::of_regex(&tree),
         })))
     }
 
@@ -106,24 +104,6 @@ impl Regex {
 
     pub(super) fn substrings(&self) -> &Substrings {
         &self.0.substrings
-    }
-}
-
-/// Returns the substrings that every match must contain. The limit on group nesting bounds the
-/// recursion.
-fn substrings(tree: &Hir) -> Substrings {
-    match tree.kind() {
-        HirKind::Literal(literal) => match std::str::from_utf8(&literal.0) {
-            Ok(text) => Substrings::One(text.to_owned()),
-            Err(_) => Substrings::All(Vec::new()),
-        },
-        HirKind::Concat(parts) => Substrings::All(parts.iter().map(substrings).collect()),
-        HirKind::Alternation(parts) => Substrings::Any(parts.iter().map(substrings).collect()),
-        HirKind::Repetition(repeated) if repeated.min > 0 => substrings(&repeated.sub),
-        HirKind::Capture(group) => substrings(&group.sub),
-        HirKind::Repetition(_) | HirKind::Empty | HirKind::Class(_) | HirKind::Look(_) => {
-            Substrings::All(Vec::new())
-        }
     }
 }
 

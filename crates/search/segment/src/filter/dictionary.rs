@@ -10,20 +10,29 @@
 //! | [`codes`]  | sets of codes                                               |
 //! | [`plan`]   | translates a condition into a lookup                        |
 //! | [`lookup`] | finds the rows of a lookup, in the cheapest of several ways |
+//! | [`arithmetic`] | finds the codes of a comparison with arithmetic         |
+//! | [`tested`] | evaluates a condition for the distinct values               |
+//! | [`signatures`] | rules out the texts that can't match a pattern          |
 
+mod arithmetic;
 mod build;
 mod cache;
 mod codes;
 mod lookup;
 mod plan;
+mod signatures;
+mod tested;
 #[cfg(test)]
 mod tests;
 
 use std::{cmp::Ordering, fmt, ops::Range};
 
+use holdfast_index::SpareMemory;
+
 pub(crate) use self::cache::Dictionaries;
-use self::{codes::CodeSet, lookup::Lookup};
+use self::{codes::CodeSet, lookup::Lookup, signatures::Signatures};
 use super::operand::Scalar;
+use crate::built_on_use::BuiltOnUse;
 
 /// An in-memory index of the values of one field or JSON path, over immutable rows.
 pub(crate) struct Dictionary {
@@ -32,7 +41,9 @@ pub(crate) struct Dictionary {
     values: Postings,
     /// The scalar elements of the values that are lists.
     elements: Postings,
-    _memory: Option<Box<dyn Send + Sync>>,
+    /// The signatures of `values`, if patterns keep reading them.
+    signatures: BuiltOnUse<Signatures>,
+    _memory: SpareMemory,
 }
 
 impl fmt::Debug for Dictionary {
@@ -44,8 +55,9 @@ impl fmt::Debug for Dictionary {
 /// Distinct values in ascending order, each with the rows that have it.
 struct Postings {
     entries: Vec<Entry>,
-    /// The bytes of all entries that are texts.
+    /// The bytes of all entries that are texts, in the order of their codes.
     texts: String,
+    has_floats: bool,
     /// Where the rows of each code begin in `rows`, and where the last ones end.
     offsets: Vec<u32>,
     rows: Vec<u32>,
@@ -130,6 +142,14 @@ impl Postings {
         self.entries.len()
     }
 
+    /// The value with this code, if it is a text.
+    fn text(&self, code: usize) -> Option<&str> {
+        match self.entries[code] {
+            Entry::Text { start, end } => Some(&self.texts[start as usize..end as usize]),
+            _ => None,
+        }
+    }
+
     /// The codes of all values of a kind.
     fn codes_of_kind(&self, kind: Kind) -> Range<usize> {
         self.codes_where(|entry| entry.kind().cmp(&kind))
@@ -138,7 +158,13 @@ impl Postings {
     /// The codes of the values that are equal to `value`. If there is none, the range is empty and
     /// lies between the smaller and the larger values.
     fn codes_equal_to(&self, value: Scalar<'_>) -> Range<usize> {
-        self.codes_where(|entry| entry.order(&self.texts, Kind::of(value), Some(value)))
+        let order = |entry: &Entry| entry.order(&self.texts, Kind::of(value), Some(value));
+        let start = self.entries.partition_point(|entry| order(entry).is_lt());
+        // At most three entries are equal: 0, 0.0 and -0.0.
+        let equal = self.entries[start..]
+            .iter()
+            .take_while(|it| order(it).is_eq());
+        start..start + equal.count()
     }
 
     /// The codes of the texts that begin with `prefix`.

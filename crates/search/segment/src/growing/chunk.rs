@@ -288,7 +288,8 @@ impl Chunk {
     /// The codes for a search of `passing` vectors, if the chunk is searched often enough to have some.
     pub(super) fn codes(&self, spec: &SearchSpec, passing: usize) -> Option<&FlatCodes> {
         let at = self.vectors.iter().position(|(id, _)| *id == spec.field)?;
-        self.codes[at].for_search(&self.vectors[at].1, spec, passing, None)
+        // The codes count as memory of the growing segment, so they take none from the read's budget.
+        self.codes[at].for_search(&self.vectors[at].1, spec, passing, &Cancel::new())
     }
 
     /// The cost of a search of `passing` vectors, in comparisons of full vectors.

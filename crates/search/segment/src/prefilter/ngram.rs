@@ -55,6 +55,7 @@ impl Grams {
                 let chosen = grams(text, length).step_by(step);
                 intersection(chosen.map(|gram| with_term(gram, |term| index.rows_with(term))))
             }
+            Substrings::IgnoringCase(_) => None,
             Substrings::All(parts) => {
                 let each = parts.iter().filter_map(|it| self.rows(index, it, cancel));
                 intersection(each.take(LOOKUPS_MAX))

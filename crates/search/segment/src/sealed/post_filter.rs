@@ -1,11 +1,12 @@
 //! Tests the slow conditions of a filter only on the nearest rows, if a sample shows that many rows pass.
 //!
 //! A condition is slow if neither an index nor a dictionary lists its rows, as for a pattern in long texts.
+//! If few rows pass, it is enough that many of the candidates pass that signatures find.
 
 use holdfast_expr::{Function, Predicate};
-use holdfast_index::{Cancel, Neighbor};
+use holdfast_index::{BitSet, Cancel, Neighbor};
 
-use super::SealedSegment;
+use super::{SealedSegment, visibility::RowSet};
 use crate::{
     SearchSpec, SegmentError,
     filter::{self, TextMatches, truth},
@@ -19,6 +20,8 @@ const SAMPLE_ROWS: usize = 32;
 const SAMPLE_PASSING_MIN: usize = SAMPLE_ROWS / 8;
 /// A scan tests this many rows in the time in which a search finds and tests one.
 const SCANNED_PER_FOUND: usize = 32;
+/// Fewer candidates than this are all tested before the search.
+const CANDIDATES_MIN: usize = 512;
 /// A search finds this many rows more than the sample says it needs.
 const SPARE_ROWS: usize = 4;
 /// If too few of the nearest rows pass, the next search finds this many times as many.
@@ -30,6 +33,8 @@ pub(super) struct PostFilter<'a> {
     /// The conditions whose rows are found before the search.
     pub(super) fast: Option<Predicate>,
     pub(super) slow: Predicate,
+    /// The rows that may pass `slow`. `None` if any row may.
+    candidates: Option<BitSet>,
     /// The number of hits of a query vector.
     hits: usize,
     /// The number of nearest rows among which the hits are expected.
@@ -61,18 +66,19 @@ impl SealedSegment {
             segment: self,
             slow: filter::all_of(&slow)?,
             fast: filter::all_of(&fast),
+            candidates: None,
             hits: spec.top_k,
             depth: spec.top_k,
             queries: spec.queries.len(),
             cancel,
         };
-        let sample: Vec<u32> = rows::spread(self.len())
-            .take(SAMPLE_ROWS)
-            .map(|row| row as u32)
-            .collect();
-        // Ignore errors, because the sample may include deleted rows. The scan reports any real
-        // error.
-        let passing = truth::count(&divided.test(&sample).ok()?);
+        let mut passing = divided.count_in_sample(rows::spread(self.len()))?;
+        if passing < SAMPLE_PASSING_MIN {
+            let candidates = divided.find_candidates()?;
+            let step = candidates.count() / SAMPLE_ROWS;
+            passing = divided.count_in_sample(candidates.ones().step_by(step))?;
+            divided.candidates = Some(candidates);
+        }
         if passing < SAMPLE_PASSING_MIN {
             return None;
         }
@@ -113,6 +119,16 @@ impl SealedSegment {
 }
 
 impl PostFilter<'_> {
+    /// Returns the rows to search, given those that passed the fast conditions.
+    pub(super) fn narrow(&self, allowed: RowSet) -> RowSet {
+        let Some(candidates) = &self.candidates else {
+            return allowed;
+        };
+        let mut rows = allowed.into_bits(candidates.len());
+        rows.and(candidates);
+        RowSet::Some(rows.into())
+    }
+
     /// Returns the post-filtered hits of one query vector. `nearest(n)` finds the `n` nearest of
     /// the `allowed` rows that passed the fast conditions. `None` if so few pass the slow
     /// conditions that a scan is cheaper.
@@ -125,7 +141,6 @@ impl PostFilter<'_> {
         while depth <= allowed / SCANNED_PER_FOUND / self.queries {
             let found = nearest(depth)?;
             let passing = self.test(&found.iter().map(|hit| hit.row).collect::<Vec<_>>())?;
-            let passing = holdfast_index::BitSet::from_words(passing, found.len());
             // A range may have fewer rows than were asked for.
             if passing.count() >= self.hits || found.len() < depth {
                 return Ok(Some(
@@ -137,9 +152,40 @@ impl PostFilter<'_> {
         Ok(None)
     }
 
+    /// The rows that dictionaries can't rule out without testing their values. `None` if those are all
+    /// rows, or so few that it is faster to test them all.
+    fn find_candidates(&self) -> Option<BitSet> {
+        let segment = self.segment;
+        let lookup = segment
+            .core
+            .dictionaries
+            .lookup(&self.slow, &segment.schema())?;
+        let mut rows = BitSet::full(segment.len());
+        lookup.retain_candidates(&mut rows, self.cancel).ok()?;
+        (CANDIDATES_MIN..rows.len())
+            .contains(&rows.count())
+            .then_some(rows)
+    }
+
+    /// How many of the first [`SAMPLE_ROWS`] of these rows pass the slow conditions.
+    fn count_in_sample(&self, rows: impl Iterator<Item = usize>) -> Option<usize> {
+        let sample: Vec<u32> = rows.take(SAMPLE_ROWS).map(|row| row as u32).collect();
+        // Ignore errors, because the sample may include deleted rows. The scan reports any real
+        // error.
+        Some(self.test(&sample).ok()?.count())
+    }
+
     /// One bit for each of these rows, which is set if the row passes the slow conditions.
-    fn test(&self, rows: &[u32]) -> Result<Vec<u64>, SegmentError> {
+    fn test(&self, rows: &[u32]) -> Result<BitSet, SegmentError> {
         let schema = self.segment.schema();
+        if let Some(lookup) = self.segment.core.dictionaries.lookup(&self.slow, &schema) {
+            let mut passing = BitSet::new(self.segment.len());
+            for &row in rows {
+                passing.set(row as usize);
+            }
+            lookup.retain(&mut passing, self.cancel)?;
+            return Ok(BitSet::from_values(rows, |row| passing.get(row as usize)));
+        }
         let mut words = Vec::new();
         // The values are copied, so read only 64 rows at a time.
         for rows in rows.chunks(u64::BITS as usize) {
@@ -159,6 +205,6 @@ impl PostFilter<'_> {
                 self.cancel,
             )?);
         }
-        Ok(words)
+        Ok(BitSet::from_words(words, rows.len()))
     }
 }

@@ -222,6 +222,7 @@ impl SealedSegment {
             trace,
             cancel,
         )?;
+        let allowed = filter.narrow(allowed);
         let plan = self.plan(spec, column, &allowed);
         if !matches!(plan, Plan::Index(_)) {
             return Ok(None);
@@ -348,9 +349,8 @@ impl<'a> VectorSearch<'a> {
         if !matches!(self.plan, Plan::Flat) {
             return;
         }
-        let memory = self.cancel.memory();
         self.codes =
-            codes.and_then(|it| it.for_search(self.column, self.spec, self.passing, memory));
+            codes.and_then(|it| it.for_search(self.column, self.spec, self.passing, self.cancel));
         if self.codes.is_none()
             && let Some(rows) = self.allowed.some()
             && self.passing <= PREFETCHED_MAX

@@ -3,23 +3,24 @@
 use ahash::AHashMap;
 use arrow_array::{Array, ArrayRef, cast::AsArray};
 use holdfast_expr::{FieldAccess, PathStep};
-use holdfast_index::{Cancel, SparePriority};
+use holdfast_index::{Cancel, SpareMemory, SparePriority};
 use holdfast_types::DataType;
 use serde_json::Value as Json;
 
 use super::{Dictionary, Entry, Postings};
-use crate::filter::{
-    json,
-    leaf::list_range,
-    operand::{Scalar, ScalarColumn},
+use crate::{
+    built_on_use::BuiltOnUse,
+    filter::{
+        json,
+        leaf::list_range,
+        operand::{Scalar, ScalarColumn},
+    },
 };
 
-/// A build gives up when it needs more memory than this for each row. That is enough for a distinct
-/// URL or thirty tags in each row, but not for whole passages of text.
-const ROW_BYTES_MAX: usize = 768;
-/// Replaces [`ROW_BYTES_MAX`] for a JSON path. It is enough for passages, which a filter could otherwise
-/// read only by parsing every document.
-const JSON_ROW_BYTES_MAX: usize = 8 << 10;
+/// A build gives up when it needs more memory than this for each row. That is enough for passages of text.
+const ROW_BYTES_MAX: usize = 8 << 10;
+/// A build counts as large beyond this memory for each row, which is enough for a distinct URL or thirty tags.
+const SMALL_ROW_BYTES_MAX: usize = 768;
 /// A build gives up at this size, so that all offsets fit into 32 bits.
 const BYTES_MAX: usize = u32::MAX as usize;
 /// The most memory that a distinct value takes during a build, without the bytes of a text.
@@ -39,10 +40,11 @@ impl Dictionary {
         chunks: &mut dyn Iterator<Item = Option<ArrayRef>>,
         cancel: &Cancel,
     ) -> Option<Self> {
-        let row_bytes_max = if access.data_type == DataType::Json {
-            JSON_ROW_BYTES_MAX
+        // Without its dictionary, a JSON path is read by parsing every document. Other fields lose less.
+        let high_priority_bytes_max = if access.data_type == DataType::Json {
+            BYTES_MAX
         } else {
-            ROW_BYTES_MAX
+            rows * SMALL_ROW_BYTES_MAX
         };
         let mut builder = Builder {
             values: Encoder::default(),
@@ -50,7 +52,8 @@ impl Dictionary {
             element_rows: Vec::new(),
             reservations: Vec::new(),
             reserved_bytes: 0,
-            bytes_max: (rows * row_bytes_max).min(BYTES_MAX),
+            bytes_max: (rows * ROW_BYTES_MAX).min(BYTES_MAX),
+            high_priority_bytes_max,
             cancel,
         };
         // Reserve the memory for the rows first, so that a build that can't fit fails before it
@@ -69,9 +72,11 @@ struct Builder<'a> {
     elements: Encoder,
     /// The row of each element.
     element_rows: Vec<u32>,
-    reservations: Vec<Box<dyn Send + Sync>>,
+    reservations: Vec<SpareMemory>,
     reserved_bytes: usize,
     bytes_max: usize,
+    /// A build that needs more memory than this must leave room for smaller dictionaries.
+    high_priority_bytes_max: usize,
     cancel: &'a Cancel,
 }
 
@@ -137,12 +142,15 @@ impl Builder<'_> {
         if bytes > self.bytes_max {
             return None;
         }
-        if bytes > self.reserved_bytes
-            && let Some(memory) = self.cancel.memory()
-        {
+        if bytes > self.reserved_bytes {
             let more = bytes + bytes / 8 - self.reserved_bytes;
-            self.reservations
-                .push(memory.reserve_spare(more as u64, SparePriority::High)?);
+            let priority = if bytes > self.high_priority_bytes_max {
+                SparePriority::Low
+            } else {
+                SparePriority::High
+            };
+            let memory = self.cancel.reserve_spare(more, priority)?;
+            self.reservations.push(memory);
             self.reserved_bytes += more;
         }
         Some(())
@@ -153,14 +161,12 @@ impl Builder<'_> {
         let (values, codes) = self.values.finish(0..);
         let bytes = values.bytes() + elements.bytes() + codes.capacity() * size_of::<u32>();
         drop(self.reservations);
-        let memory = match self.cancel.memory() {
-            Some(memory) => Some(memory.reserve_spare(bytes as u64, SparePriority::High)?),
-            None => None,
-        };
+        let memory = self.cancel.reserve_spare(bytes, SparePriority::High)?;
         Some(Dictionary {
             codes,
             values,
             elements,
+            signatures: BuiltOnUse::default(),
             _memory: memory,
         })
     }
@@ -228,10 +234,19 @@ impl Encoder {
     /// added value. Also returns the code of each added value.
     fn finish(self, rows_of_values: impl Iterator<Item = u32>) -> (Postings, Vec<u32>) {
         drop((self.id_of_text, self.id_of_other));
-        let mut texts = self.texts;
-        texts.shrink_to_fit();
+        let unsorted = self.texts;
         let mut entries = self.entries;
-        entries.sort_unstable_by(|(a, _), (b, _)| a.order(&texts, b.kind(), b.scalar(&texts)));
+        entries
+            .sort_unstable_by(|(a, _), (b, _)| a.order(&unsorted, b.kind(), b.scalar(&unsorted)));
+        let mut texts = String::with_capacity(unsorted.len());
+        for (entry, _) in &mut entries {
+            if let Entry::Text { start, end } = entry {
+                let text = &unsorted[*start as usize..*end as usize];
+                *start = texts.len() as u32;
+                texts.push_str(text);
+                *end = texts.len() as u32;
+            }
+        }
 
         let mut code_of_id = vec![0; entries.len()];
         for (code, (_, id)) in (0..).zip(&entries) {
@@ -258,6 +273,7 @@ impl Encoder {
         let postings = Postings {
             entries: entries.iter().map(|(entry, _)| *entry).collect(),
             texts,
+            has_floats: (entries.iter()).any(|(entry, _)| matches!(entry, Entry::Float { .. })),
             offsets,
             rows,
         };

@@ -47,3 +47,9 @@ impl From<Range<usize>> for CodeSet {
         Self::union([range])
     }
 }
+
+impl FromIterator<usize> for CodeSet {
+    fn from_iter<I: IntoIterator<Item = usize>>(codes: I) -> Self {
+        Self::union(codes.into_iter().map(|code| code..code + 1))
+    }
+}

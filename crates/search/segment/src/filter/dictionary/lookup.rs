@@ -8,7 +8,7 @@ use std::{ops::Range, sync::Arc};
 use holdfast_expr::Predicate;
 use holdfast_index::{BitSet, Cancel, Cancelled};
 
-use super::{CodeSet, Dictionary, Postings, plan};
+use super::{CodeSet, Dictionary, Postings};
 
 /// The cost of reading one row from a posting list, in sequential comparisons of a row's code with
 /// a range.
@@ -78,7 +78,7 @@ impl Lookup<'_> {
     }
 
     /// Removes the rows that are not in this set from `rows`.
-    pub(super) fn retain(&self, rows: &mut BitSet, cancel: &Cancel) -> Result<(), Cancelled> {
+    pub(crate) fn retain(&self, rows: &mut BitSet, cancel: &Cancel) -> Result<(), Cancelled> {
         cancel.check()?;
         match self {
             Self::Values(dictionary, codes) => dictionary.retain_codes(codes, rows),
@@ -90,17 +90,7 @@ impl Lookup<'_> {
                 leaf,
                 wanted,
             } => {
-                let values = &dictionary.values;
-                // Testing one value may take milliseconds, so each test checks for cancellation.
-                let passes = |code| {
-                    !cancel.is_cancelled() && plan::test(leaf, values, code) == Some(*wanted)
-                };
-                if rows.count() <= values.len() {
-                    dictionary.probe(rows, passes);
-                } else {
-                    let codes = (0..values.len()).filter(|code| passes(*code));
-                    dictionary.retain_codes(&CodeSet::union(codes.map(|it| it..it + 1)), rows);
-                }
+                dictionary.retain_tested(leaf, *wanted, rows, cancel);
                 cancel.check()?;
             }
             Self::All(parts) => {
@@ -119,6 +109,39 @@ impl Lookup<'_> {
                 rows.and_not(&in_none);
             }
             Self::Except(part) => part.remove(rows, cancel)?,
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::retain`], but tests no value, so rows that are not in this set may stay.
+    pub(crate) fn retain_candidates(
+        &self,
+        rows: &mut BitSet,
+        cancel: &Cancel,
+    ) -> Result<(), Cancelled> {
+        cancel.check()?;
+        match self {
+            Self::Values(..) | Self::Elements(..) => self.retain(rows, cancel)?,
+            Self::Tested {
+                dictionary,
+                leaf,
+                wanted: true,
+            } => dictionary.retain_by_signatures(leaf, rows, cancel),
+            Self::Tested { wanted: false, .. } | Self::Except(_) => {}
+            Self::All(parts) => {
+                for part in parts {
+                    part.retain_candidates(rows, cancel)?;
+                }
+            }
+            Self::Any(parts) => {
+                let mut in_any = BitSet::new(rows.len());
+                for part in parts {
+                    let mut found = rows.clone();
+                    part.retain_candidates(&mut found, cancel)?;
+                    in_any.or(&found);
+                }
+                *rows = in_any;
+            }
         }
         Ok(())
     }
@@ -180,7 +203,7 @@ impl Dictionary {
             .min((candidates * LISTED_PER_PROBED, Method::Probe))
     }
 
-    fn retain_codes(&self, codes: &CodeSet, rows: &mut BitSet) {
+    pub(super) fn retain_codes(&self, codes: &CodeSet, rows: &mut BitSet) {
         match self.cheapest_method(codes, rows.count()).1 {
             Method::ListPassing => rows.and(&self.values.to_bits(codes, rows.len())),
             Method::ListFailing => {
@@ -204,7 +227,7 @@ impl Dictionary {
     }
 
     /// Keeps the rows whose code passes.
-    fn probe(&self, rows: &mut BitSet, passes: impl Fn(usize) -> bool) {
+    pub(super) fn probe(&self, rows: &mut BitSet, passes: impl Fn(usize) -> bool) {
         let mut passing = BitSet::new(rows.len());
         for row in rows.ones().filter(|row| passes(self.codes[*row] as usize)) {
             passing.set(row);

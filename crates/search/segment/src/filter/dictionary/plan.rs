@@ -11,7 +11,7 @@ use holdfast_expr::{
 };
 use holdfast_types::{DataType, Value};
 
-use super::{CodeSet, Dictionary, Entry, Kind, Lookup, Postings};
+use super::{CodeSet, Dictionary, Kind, Lookup, Postings, arithmetic::Arithmetic, tested};
 use crate::filter::{
     self, leaf,
     operand::{Scalar, rounded},
@@ -19,6 +19,8 @@ use crate::filter::{
 
 /// A path that takes more memory than this gets no dictionary, because each segment would remember it.
 const PATH_BYTES_MAX: usize = 512;
+/// A calculation is evaluated while a lookup is planned if there are at most this many distinct values.
+const CALCULATED_VALUES_MAX: usize = 64;
 
 /// Whether dictionaries could answer a condition, and faster than the columns do.
 pub(super) fn gains(condition: &Predicate) -> bool {
@@ -145,10 +147,13 @@ fn leaf_lookup<'p>(
         } => values.codes_with_prefix(prefix).into(),
         Predicate::BoolColumn(_) => values.codes_equal_to(Scalar::Bool(true)).into(),
         _ => {
-            return Lookup::Tested {
-                dictionary,
-                leaf,
-                wanted,
+            return match calculated(leaf, values, wanted) {
+                Some(codes) => Lookup::Values(dictionary, codes),
+                None => Lookup::Tested {
+                    dictionary,
+                    leaf,
+                    wanted,
+                },
             };
         }
     };
@@ -158,6 +163,23 @@ fn leaf_lookup<'p>(
     let not_false = CodeSet::union(true_codes.into_ranges().into_iter().chain([nulls]));
     let false_codes = not_false.complement(values.len());
     Lookup::Values(dictionary, false_codes)
+}
+
+/// The codes for which a comparison of a calculated number has the result `wanted`, if they are quick to find.
+fn calculated(leaf: &Predicate, values: &Postings, wanted: bool) -> Option<CodeSet> {
+    let is_calculation = matches!(
+        leaf,
+        Predicate::Compare {
+            left: Operand::Arith { .. } | Operand::ArrayLength(_),
+            ..
+        }
+    );
+    let passes = |code: &usize| tested::test(leaf, values, *code) == Some(wanted);
+    let searched = Arithmetic::of(leaf).and_then(|it| it.search(values, wanted));
+    searched.or_else(|| {
+        (is_calculation && values.len() <= CALCULATED_VALUES_MAX)
+            .then(|| (0..values.len()).filter(passes).collect())
+    })
 }
 
 /// The codes for which a comparison with a literal is true.
@@ -215,38 +237,4 @@ fn containing<'v>(
     ranges.sort_unstable_by_key(|range| (range.start, range.end));
     ranges.dedup();
     Lookup::all(ranges.into_iter().map(|it| with_any(it.into())).collect())
-}
-
-/// Evaluates the condition of a [`Lookup::Tested`] for the value with this code. `None` means
-/// unknown.
-pub(super) fn test(leaf: &Predicate, values: &Postings, code: usize) -> Option<bool> {
-    let value = |operand| value_of(operand, values.entries[code], &values.texts);
-    match leaf {
-        Predicate::Compare { left, op, right } => {
-            Some(leaf::holds(*op, value(left)?, value(right)?))
-        }
-        Predicate::In { operand, values } => Some(leaf::is_member(value(operand)?, values)),
-        Predicate::Like { operand, pattern } => leaf::is_like(value(operand)?, pattern),
-        Predicate::Call {
-            function,
-            arguments,
-        } => leaf::call_holds(function, |at| value(arguments.get(at)?)),
-        _ => unreachable!("all other leaves are looked up by their codes"),
-    }
-}
-
-/// The value of an operand in a row whose field or path has this entry.
-fn value_of<'a>(operand: &'a Operand, entry: Entry, texts: &'a str) -> Option<Scalar<'a>> {
-    match operand {
-        Operand::Literal(value) => Scalar::of_value(value),
-        Operand::Column(_) => entry.scalar(texts),
-        Operand::Arith { op, left, right } => {
-            let left = value_of(left, entry, texts)?;
-            Scalar::arith(*op, left, value_of(right, entry, texts)?)
-        }
-        Operand::ArrayLength(_) => match entry {
-            Entry::List { len } => Some(Scalar::Int(len.into())),
-            _ => None,
-        },
-    }
 }

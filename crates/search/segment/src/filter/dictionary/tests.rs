@@ -1,6 +1,9 @@
 //! Tests that dictionaries agree with row-by-row evaluation, are built only when they pay off, and
 //! stay within their memory.
 
+mod arithmetic;
+mod patterns;
+
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 use arrow_array::{ArrayRef, Int64Array, RecordBatch, StringArray};
@@ -9,7 +12,7 @@ use holdfast_index::{BitSet, Cancel};
 use holdfast_types::{CollectionSchema, DataType, FieldSchema, Lsn, PkList, Timestamp, columns};
 use proptest::{collection::vec, option, prelude::*, sample::select};
 
-use super::{Dictionaries, Dictionary, cache::PATHS_MAX, plan};
+use super::{Dictionaries, Dictionary, Lookup, cache::PATHS_MAX, plan};
 use crate::{
     QuerySpec, fields, filter,
     fixture::{self, ID, field, predicate, schema_of, spare},
@@ -50,30 +53,65 @@ impl Table {
         Self::of_documents((0..2_000).map(|row| Some(format!(r#"{{"a":{}}}"#, row % 10))))
     }
 
-    /// Compares the rows in which a filter is true, and those in which it is false, with the row-by-row
-    /// evaluation. Few candidates make a lookup take other methods than many do.
-    fn check(&self, filter: &Predicate) {
+    fn dictionary(&self, access: &FieldAccess) -> Arc<Dictionary> {
         let rows = self.batch.num_rows();
-        let truth = filter::eval(filter, &self.batch, &self.schema).unwrap();
+        let column = fields::column(&self.batch, &self.schema, access.field).unwrap();
+        let mut chunks = [column.slice(0, 7), column.slice(7, rows - 7)]
+            .into_iter()
+            .map(Some);
+        Arc::new(Dictionary::build(access, rows, &mut chunks, &Cancel::new()).unwrap())
+    }
+
+    /// Rows with these JSON values in `j["a"]`, and the dictionary of that path.
+    fn of_values(values: impl IntoIterator<Item = String>) -> (Self, Arc<Dictionary>) {
+        let table = Self::of_documents(
+            values
+                .into_iter()
+                .map(|it| Some(format!(r#"{{"a":{it}}}"#))),
+        );
+        let mut dictionary = None;
+        predicate(&table.schema, r#"exists j["a"]"#)
+            .visit_accesses(&mut |access| dictionary = Some(table.dictionary(access)));
+        (table, dictionary.unwrap())
+    }
+
+    /// Like [`Self::check_with`], with new dictionaries.
+    fn check(&self, filter: &Predicate) {
         let mut built = std::collections::HashMap::new();
         filter.visit_accesses(&mut |access| {
-            let column = fields::column(&self.batch, &self.schema, access.field).unwrap();
-            let mut chunks = [column.slice(0, 7), column.slice(7, rows - 7)]
-                .into_iter()
-                .map(Some);
-            let build =
-                || Arc::new(Dictionary::build(access, rows, &mut chunks, &Cancel::new()).unwrap());
-            built.entry(access.clone()).or_insert_with(build);
+            built
+                .entry(access.clone())
+                .or_insert_with(|| self.dictionary(access));
         });
+        self.check_with(filter, &|access| built.get(access).cloned());
+    }
+
+    /// Compares the rows in which a filter is true, and those in which it is false, with the row-by-row
+    /// evaluation. Few candidates make a lookup take other methods than many do.
+    fn check_with(
+        &self,
+        filter: &Predicate,
+        dictionary_of: &dyn Fn(&FieldAccess) -> Option<Arc<Dictionary>>,
+    ) {
+        let rows = self.batch.num_rows();
+        let truth = filter::eval(filter, &self.batch, &self.schema).unwrap();
         let text = filter.to_text(&self.schema);
         for wanted in [true, false] {
-            let lookup = plan::lookup(filter, wanted, &|access| built.get(access).cloned());
+            let lookup = plan::lookup(filter, wanted, dictionary_of);
             let lookup = lookup.unwrap_or_else(|| panic!("no lookup for {text}"));
             for step in [1, 3, 97] {
                 let mut found = BitSet::new(rows);
                 (0..rows).step_by(step).for_each(|row| found.set(row));
                 let expected = found.ones().filter(|row| truth.get(*row) == Some(wanted));
                 let expected: Vec<usize> = expected.collect();
+                let mut candidates = found.clone();
+                lookup
+                    .retain_candidates(&mut candidates, &Cancel::new())
+                    .unwrap();
+                assert!(
+                    expected.iter().all(|row| candidates.get(*row)),
+                    "{text} may be {wanted}"
+                );
                 lookup.retain(&mut found, &Cancel::new()).unwrap();
                 assert_eq!(
                     found.ones().collect::<Vec<_>>(),
@@ -126,6 +164,7 @@ fn json_filter() -> impl Strategy<Value = String> {
             r#"PATH like "%b""#,
             r#"PATH =~ "^a""#,
             "PATH / 2 OP 0",
+            "PATH % 2 OP 0",
             "array_length(PATH) OP 2",
             "json_contains(PATH, ONE)",
             "json_contains_any(PATH, [SOME])",
