@@ -51,6 +51,7 @@ def _rows(count: int, words: list[str]) -> list[Row]:
             "uuid": _uuid(key),
             "user": f"u{users[key // FILE_PASSAGES]}",
             "path": f"/home/u{users[key // FILE_PASSAGES]}/{key // FILE_PASSAGES}.pdf",
+            "language": ("de", "en", "fr")[key % 3],
             "price": int(rng.integers(100_000)) / 100,
             "groups": rng.integers(GROUPS, size=1 + key % 8).tolist(),
             "text": " ".join(rng.choice(vocabulary, PASSAGE_WORDS)),
@@ -94,7 +95,7 @@ def _create(client: MilvusClient, dim: int, is_declared: bool) -> None:
     schema = client.create_schema()
     schema.add_field("id", DataType.INT64, is_primary=True)
     schema.add_field("v", DataType.FLOAT_VECTOR, dim=dim)
-    for field in ("uuid", "user", "path", "text"):
+    for field in ("uuid", "user", "path", "language", "text"):
         schema.add_field(field, DataType.VARCHAR, max_length=65_535)
     schema.add_field("price", DataType.DOUBLE)
     schema.add_field("groups", DataType.ARRAY, element_type=DataType.INT64, max_capacity=8)
@@ -104,7 +105,7 @@ def _create(client: MilvusClient, dim: int, is_declared: bool) -> None:
 
 
 def _measure(
-    container: Container, client: MilvusClient, queries: np.ndarray, kind: Kind
+    container: Container, client: MilvusClient, queries: np.ndarray, kind: Kind, **options: str
 ) -> tuple[float, list[float], list[list[int]]]:
     """Returns the CPU time over that of plain searches, the CPU seconds of each round, and each call's hits."""
     ratios, seconds, hits = [], [], []
@@ -114,7 +115,7 @@ def _measure(
         for call in calls:
             client.search(NAME, [queries[call]], limit=LIMIT)
         between = container.cpu_seconds()
-        hits += [client.search(NAME, [queries[call]], kind(call)[0], LIMIT)[0].ids for call in calls]
+        hits += [client.search(NAME, [queries[call]], kind(call)[0], LIMIT, **options)[0].ids for call in calls]
         seconds.append(container.cpu_seconds() - between)
         ratios.append(seconds[-1] / (between - began))
     return statistics.median(ratios[1:]), seconds, hits
@@ -148,5 +149,7 @@ def filter_kinds(setup: Setup) -> Iterator[Finding]:
                 share, ms = passed / CHECKED / len(rows), statistics.median(seconds[1:]) / CALLS * 1e3
                 details = f"{share:.2%} pass; {ms:.2f} ms, after {seconds[0]:.2f} s for the first {CALLS} calls"
                 yield target(f"{fields}: {name} ({details})", ratio, 2, "times")
+            ratio, _, hits = _measure(container, client, queries, lambda _: ("", bool), group_by_field="language")
+            yield target(f"{fields}: no filter, grouped by a field with {len(hits[-1])} values", ratio, 2, "times")
             lowest = min(recalls)
             yield Finding(f"{fields}: lowest recall", f"{lowest:.2f}", f"at least {RECALL_MIN}", lowest >= RECALL_MIN)

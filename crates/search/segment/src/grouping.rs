@@ -169,14 +169,15 @@ pub(crate) type Grouped = (Neighbor, GroupValue);
 /// The best `groups` groups, with at most `group_size` rows each. Groups are ordered by their
 /// nearest row. The rows of a group are adjacent, nearest first.
 ///
-/// `nearest(k)` returns the `k` nearest rows, and `group_of` their groups. `k` is increased until
-/// there are enough groups (with `strict`: enough full groups) or no more rows.
+/// `nearest(k, full)` returns the `k` nearest rows, and may leave out rows of the groups `full`.
+/// `group_of` returns the groups of rows. `k` is increased until there are enough groups (with
+/// `strict`: enough full groups) or no more rows.
 pub(crate) fn grouped(
     group_by: &GroupBy,
     groups: usize,
     rows: usize,
     cancel: &Cancel,
-    mut nearest: impl FnMut(usize) -> Result<Vec<Neighbor>, SegmentError>,
+    mut nearest: impl FnMut(usize, &[GroupValue]) -> Result<Vec<Neighbor>, SegmentError>,
     mut group_of: impl FnMut(&[u32]) -> Result<Vec<GroupValue>, SegmentError>,
 ) -> Result<Vec<Grouped>, SegmentError> {
     let size = group_by.group_size.max(1);
@@ -185,16 +186,26 @@ pub(crate) fn grouped(
         .saturating_mul(2)
         .max(16)
         .min(rows);
+    let mut best: Vec<Vec<Grouped>> = Vec::new();
     loop {
         cancel.check()?;
-        let found = nearest(k)?;
+        best.retain(|group| group.len() == size);
+        let full: Vec<GroupValue> = best.iter().map(|group| group[0].1.clone()).collect();
+        let found = nearest(k, &full)?;
         let exhausted = found.len() < k || k >= rows;
         let numbers: Vec<u32> = found.iter().map(|n| n.row).collect();
         let values = group_of(&numbers)?;
         let only = group_by.only.as_deref();
         let wanted = found.into_iter().zip(values);
         let wanted = wanted.filter(|(_, group)| only.is_none_or(|only| only.contains(group)));
-        let best = best_groups(wanted, groups, size);
+        let mut wanted: Vec<Grouped> = wanted.collect();
+        if !best.is_empty() {
+            wanted.extend(best.into_iter().flatten());
+            wanted.sort_by_key(|(hit, _)| hit.row);
+            wanted.dedup_by_key(|(hit, _)| hit.row);
+            wanted.sort_by_key(|(hit, _)| *hit);
+        }
+        best = best_groups(wanted.into_iter(), groups, size);
         let enough = best.len() >= groups
             && (!group_by.strict || best.iter().all(|group| group.len() >= size));
         if exhausted || enough {

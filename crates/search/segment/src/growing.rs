@@ -18,6 +18,7 @@ mod keys;
 mod max_sim;
 mod read;
 mod seal;
+mod search;
 #[cfg(test)]
 mod tests;
 

@@ -21,6 +21,7 @@
 //! | `pruning`    | leaves the segment out by the ranges of its values          |
 //! | `plan`       | chooses between index and scan, and estimates the cost      |
 //! | `search`     | runs vector searches                                        |
+//! | `vector_search` | searches the allowed rows of one column                  |
 //! | `max_sim`    | searches by lists of vectors                                |
 //! | `beam`       | divides the hits of a search among its segments             |
 //! | `completion` | completes an open index with what its file lacks            |
@@ -49,6 +50,7 @@ mod slice;
 mod spatial;
 #[cfg(test)]
 mod tests;
+mod vector_search;
 mod visibility;
 
 use std::{borrow::Cow, sync::Arc};

@@ -13,11 +13,13 @@
 //! | [`arithmetic`] | finds the codes of a comparison with arithmetic         |
 //! | [`tested`] | evaluates a condition for the distinct values               |
 //! | [`signatures`] | rules out the texts that can't match a pattern          |
+//! | [`groups`] | finds the rows of groups, for grouping searches             |
 
 mod arithmetic;
 mod build;
 mod cache;
 mod codes;
+mod groups;
 mod lookup;
 mod plan;
 mod signatures;

@@ -18,7 +18,7 @@ use holdfast_types::{
 };
 
 use crate::{
-    FilterMethod, SearchSpec, SegmentError,
+    FilterMethod, GroupBy, GroupValue, SearchSpec, SegmentError,
     explain::FilterTrace,
     fields,
     filter::{self, TextMatches, dictionary::Dictionaries},
@@ -229,6 +229,26 @@ impl Chunk {
             _ if rest.len() == conditions.len() => scan(filter, rows),
             _ => scan(&Predicate::And(rest.into_iter().cloned().collect()), rows),
         }
+    }
+
+    /// Returns `rows` without the groups `full`, as far as dictionaries know their rows. A grouping
+    /// search is about to rank `ranked` of them.
+    pub(super) fn outside_groups(
+        &self,
+        schema: &CollectionSchema,
+        group_by: &GroupBy,
+        full: &[GroupValue],
+        ranked: usize,
+        rows: &BitSet,
+        cancel: &Cancel,
+    ) -> Result<BitSet, SegmentError> {
+        let dictionaries = &self.dictionaries;
+        let read = dictionaries.record_grouping(group_by, schema, ranked.min(rows.count()));
+        let column = |it: &FieldAccess, _| fields::column(&self.scalars, schema, it.field);
+        dictionaries.build_due(&read, schema, 1, column, cancel);
+        let mut rows = rows.clone();
+        dictionaries.remove_groups(group_by, full, schema, &mut rows, cancel)?;
+        Ok(rows)
     }
 
     /// The batch for evaluating `predicate`.

@@ -1,20 +1,19 @@
-//! Reads of a growing segment: search, query, count and fetch.
+//! Reads of a growing segment: the rows that a read may return, query, count and fetch.
 
-use std::{borrow::Cow, cell::Cell, ops::Bound, sync::Arc, time::Duration};
+use std::{borrow::Cow, sync::Arc};
 
 use arrow_array::{ArrayRef, RecordBatch};
 use holdfast_expr::Predicate;
-use holdfast_index::{AllowedRows, BATCH_QUERIES, BitSet, Cancel, Neighbor, TermStatistics};
+use holdfast_index::{BitSet, Cancel, Neighbor, TermStatistics};
 use holdfast_types::{FieldId, Namespace, Pk, PkList, RowIdx, Timestamp, TtlCutoff};
 
 use super::{GrowingSegment, chunk::Chunk, locate};
 use crate::{
-    FoundRow, Hit, Holder, MatchingRows, Method, QuerySpec, Rows, SearchSpec, SearchWork,
-    SegmentError, TermSpec,
-    by_element::{Numbering, elements_of},
+    FoundRow, GroupValue, Hit, Holder, MatchingRows, QuerySpec, Rows, SearchSpec, SegmentError,
+    TermSpec,
     explain::FilterTrace,
     filter::TextMatches,
-    grouping, rows, table,
+    rows, table,
     vectors::{self, VectorColumn},
 };
 
@@ -44,151 +43,7 @@ impl<'a> Selection<'a> {
     }
 }
 
-/// Adds the hits of a chunk whose numbers begin at `base`, and keeps the `k` nearest of all, in order.
-fn keep_nearest(found: &mut Vec<Neighbor>, near: &[Neighbor], base: u32, k: usize) {
-    found.extend(near.iter().map(|n| Neighbor {
-        row: n.row + base,
-        ..*n
-    }));
-    // Both parts are sorted, and this sort only merges them.
-    found.sort();
-    found.truncate(k);
-}
-
 impl GrowingSegment {
-    /// The nearest rows for each query vector, nearest first. With `group_by`, the rows of a group
-    /// are adjacent. The search is exact: it compares every visible row that passes the filter.
-    ///
-    /// # Errors
-    /// [`SegmentError::Invalid`] if a query does not fit the field; [`SegmentError::Cancelled`].
-    pub fn search(
-        &self,
-        spec: &SearchSpec,
-        cancel: &Cancel,
-    ) -> Result<Vec<Vec<Hit>>, SegmentError> {
-        Ok(self.search_explained(spec, cancel)?.0)
-    }
-
-    /// Like [`Self::search`], and reports the work done.
-    ///
-    /// # Errors
-    /// As [`Self::search`].
-    pub fn search_explained(
-        &self,
-        spec: &SearchSpec,
-        cancel: &Cancel,
-    ) -> Result<(Vec<Vec<Hit>>, SearchWork), SegmentError> {
-        let schema = self.read_schema.get();
-        let field = rows::check_search(&schema, spec)?;
-        if spec.metric.is_max_sim() {
-            return self.search_lists(spec, field, cancel);
-        }
-        let chunks = self.snapshot();
-        let allowed = self.allowed_by_search(&chunks, spec, cancel)?;
-        let mut total = 0;
-        let mut numbering = Numbering::default();
-        // A matrix product is faster than codes.
-        let is_batch = spec.queries.len() >= BATCH_QUERIES && spec.group_by.is_none();
-        let mut searched = Vec::with_capacity(allowed.len());
-        for (chunk, bits) in &allowed {
-            // If the field was added after these rows, none of them has a vector.
-            let Some(column) = chunk.vectors(spec.field) else {
-                continue;
-            };
-            let positions = match column.lists() {
-                None => column.allowed_positions(bits),
-                Some(lists) => {
-                    let passing = match &spec.filter {
-                        Some(filter) => chunk.passing_elements(&schema, filter, bits, cancel)?,
-                        None => None,
-                    };
-                    Cow::Owned(passing.unwrap_or_else(|| elements_of(lists, bits)))
-                }
-            };
-            let passing = column.lists().map_or(bits, |_| &*positions).count();
-            total += passing;
-            // Codes would be built for the rows of all namespaces.
-            let codes = (!is_batch && self.only.is_none())
-                .then(|| chunk.codes(spec, passing))
-                .flatten();
-            let base = numbering.add(chunk.base() as u32, column);
-            searched.push((base, column, positions, codes));
-        }
-        let scans = Cell::new(0);
-        let mut answers = Vec::with_capacity(spec.queries.len());
-        let mut batch = vec![Vec::new(); spec.queries.len()];
-        if is_batch {
-            scans.set(batch.len() as u64);
-            for (base, column, positions, _) in &searched {
-                let near = column.nearest_of_all(spec, AllowedRows::Bits(positions), cancel)?;
-                for (found, near) in batch.iter_mut().zip(near) {
-                    keep_nearest(found, &near, *base, spec.top_k);
-                }
-            }
-        }
-        for (query, of_batch) in spec.queries.iter().zip(batch) {
-            let nearest = |k: usize| -> Result<Vec<Neighbor>, SegmentError> {
-                let mut found = Vec::new();
-                let mut within = spec.within;
-                scans.update(|scans| scans + 1);
-                for (base, column, positions, codes) in &searched {
-                    let allow = AllowedRows::Bits(positions);
-                    let near = match codes {
-                        None => column.nearest(query, spec, allow, k, cancel)?,
-                        Some(codes) => {
-                            let data = column.data()?;
-                            let metric = spec.metric;
-                            let near =
-                                codes.search(&data, query, metric, allow, k, &within, cancel);
-                            column.to_rows(near?)
-                        }
-                    };
-                    keep_nearest(&mut found, &near, *base, k);
-                    // Later chunks need not compare what is farther than the last hit.
-                    if let Some(last) = found.last().filter(|_| found.len() == k) {
-                        within.to = Bound::Included(last.distance);
-                    }
-                }
-                Ok(found)
-            };
-            let found = match &spec.group_by {
-                None if is_batch => of_batch.into_iter().map(|n| (n, None)).collect(),
-                None => nearest(spec.top_k)?
-                    .into_iter()
-                    .map(|n| (n, None))
-                    .collect(),
-                Some(group_by) => {
-                    let groups = |numbers: &[u32]| {
-                        let rows = numbering.rows(numbers);
-                        grouping::groups_of(group_by, |field| {
-                            table::gather(&chunks, &schema, field, &rows)
-                        })
-                    };
-                    let found =
-                        grouping::grouped(group_by, spec.top_k, total, cancel, nearest, groups)?;
-                    found.into_iter().map(|(n, g)| (n, Some(g))).collect()
-                }
-            };
-            answers.push(numbering.hits(found, |rows| self.hits(&chunks, rows))?);
-        }
-        let work = SearchWork {
-            segment: self.id,
-            is_growing: true,
-            method: if searched.iter().any(|(.., codes)| codes.is_some()) {
-                Method::CodeScan
-            } else if searched.is_empty() {
-                Method::Skipped
-            } else {
-                Method::ExactScan
-            },
-            rows: chunks.iter().map(|chunk| chunk.len() as u64).sum(),
-            passed: total as u64,
-            distances: scans.get() * total as u64,
-            time: Duration::ZERO,
-        };
-        Ok((answers, work))
-    }
-
     /// The statistics of terms over the visible rows.
     ///
     /// # Errors
@@ -440,7 +295,7 @@ impl GrowingSegment {
     pub(super) fn hits(
         &self,
         chunks: &[Arc<Chunk>],
-        found: Vec<(Neighbor, Option<crate::GroupValue>)>,
+        found: Vec<(Neighbor, Option<GroupValue>)>,
     ) -> Result<Vec<Hit>, SegmentError> {
         let holder = Holder::StreamNode { shard: self.shard };
         let versions = found.iter().map(|&(Neighbor { row, .. }, _)| {

@@ -89,16 +89,19 @@ impl Dictionaries {
         condition: &'p Predicate,
         schema: &CollectionSchema,
     ) -> Option<Lookup<'p>> {
-        plan::lookup(condition, true, &|access| match &touch(
-            &mut self.slots.lock(),
-            access,
-            schema,
-        )?
-        .state
-        {
+        plan::lookup(condition, true, &|access| self.get(access, schema))
+    }
+
+    /// The dictionary of a field or path, if it is built.
+    pub(super) fn get(
+        &self,
+        access: &FieldAccess,
+        schema: &CollectionSchema,
+    ) -> Option<Arc<Dictionary>> {
+        match &touch(&mut self.slots.lock(), access, schema)?.state {
             State::Built(dictionary) => Some(Arc::clone(dictionary)),
             State::Absent | State::Building => None,
-        })
+        }
     }
 
     /// Narrows `rows` by the conditions that dictionaries can answer, and returns the remaining
@@ -131,6 +134,11 @@ impl Dictionaries {
 
         let mut rest = Vec::new();
         for condition in unanswered {
+            if let Some(relaxed) = plan::relaxed(condition)
+                && let Some(lookup) = self.lookup(&relaxed, schema)
+            {
+                lookup.retain(&mut rows, cancel)?;
+            }
             let (lookups, others) = self.divide(disjuncts(condition), schema);
             if lookups.is_empty() {
                 rest.push(condition);
@@ -169,18 +177,18 @@ impl Dictionaries {
 
     /// Records that a filter was evaluated row by row, for this many rows.
     pub(crate) fn record_scan(&self, filter: &Predicate, schema: &CollectionSchema, rows: usize) {
-        if self.rows < ROWS_MIN {
-            return;
-        }
         let mut costs: Vec<(&FieldAccess, u64)> = Vec::new();
         let conditions = filter.conjuncts().iter().flat_map(|condition| {
-            if plan::gains(condition) {
-                std::slice::from_ref(condition)
+            if plan::gains(condition) || plan::relaxed(condition).is_some() {
+                vec![condition]
             } else {
                 disjuncts(condition)
+                    .iter()
+                    .filter(|it| plan::gains(it))
+                    .collect()
             }
         });
-        for condition in conditions.filter(|it| plan::gains(it)) {
+        for condition in conditions {
             let cost = u64::from(filter::cost(condition)) * rows as u64;
             condition.visit_accesses(&mut |access| {
                 if let Some((_, known)) = costs.iter_mut().find(|(it, _)| *it == access) {
@@ -190,7 +198,12 @@ impl Dictionaries {
                 }
             });
         }
-        if costs.is_empty() || costs.len() > PATHS_OF_FILTER_MAX {
+        self.record_costs(costs, schema);
+    }
+
+    /// Adds to the cost of reading each of these fields and paths without a dictionary.
+    pub(super) fn record_costs(&self, costs: Vec<(&FieldAccess, u64)>, schema: &CollectionSchema) {
+        if self.rows < ROWS_MIN || costs.is_empty() || costs.len() > PATHS_OF_FILTER_MAX {
             return;
         }
         let mut slots = self.slots.lock();

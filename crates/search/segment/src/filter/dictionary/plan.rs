@@ -34,6 +34,30 @@ pub(super) fn gains(condition: &Predicate) -> bool {
         })
 }
 
+/// For a comparison with a list, a weaker condition that dictionaries answer. They know the length and
+/// the elements of each list, but not their order.
+pub(super) fn relaxed(condition: &Predicate) -> Option<Predicate> {
+    let Predicate::Compare {
+        left: Operand::Column(access),
+        op: CompareOp::Eq,
+        right: Operand::Literal(Value::List(items)),
+    } = condition
+    else {
+        return None;
+    };
+    let has_length = Predicate::Compare {
+        left: Operand::ArrayLength(access.clone()),
+        op: CompareOp::Eq,
+        right: Operand::Literal(Value::Int(items.len().try_into().ok()?)),
+    };
+    let has_items = Predicate::Contains {
+        access: access.clone(),
+        mode: ContainsMode::All,
+        values: items.clone(),
+    };
+    Some(Predicate::And(vec![has_length, has_items])).filter(gains)
+}
+
 /// The lookup of the rows in which a condition has the result `wanted`. `None` if a dictionary is
 /// missing, or can't answer its part.
 pub(super) fn lookup<'p>(
@@ -93,7 +117,7 @@ fn subject(leaf: &Predicate) -> Option<&FieldAccess> {
     first.filter(|access| is_supported && is_single && can_have_dictionary(access))
 }
 
-fn can_have_dictionary(access: &FieldAccess) -> bool {
+pub(super) fn can_have_dictionary(access: &FieldAccess) -> bool {
     let step_bytes = |step: &PathStep| match step {
         PathStep::Key(key) => size_of::<PathStep>() + key.len(),
         PathStep::Index(_) => size_of::<PathStep>(),

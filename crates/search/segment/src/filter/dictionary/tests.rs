@@ -2,6 +2,7 @@
 //! stay within their memory.
 
 mod arithmetic;
+mod groups;
 mod patterns;
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
@@ -69,10 +70,16 @@ impl Table {
                 .into_iter()
                 .map(|it| Some(format!(r#"{{"a":{it}}}"#))),
         );
-        let mut dictionary = None;
-        predicate(&table.schema, r#"exists j["a"]"#)
-            .visit_accesses(&mut |access| dictionary = Some(table.dictionary(access)));
-        (table, dictionary.unwrap())
+        let dictionary = table.dictionary(&table.access("a"));
+        (table, dictionary)
+    }
+
+    /// The path to a key of `j`.
+    fn access(&self, key: &str) -> FieldAccess {
+        let mut found = None;
+        predicate(&self.schema, &format!(r#"exists j["{key}"]"#))
+            .visit_accesses(&mut |access| found = Some(access.clone()));
+        found.unwrap()
     }
 
     /// Like [`Self::check_with`], with new dictionaries.
@@ -410,4 +417,34 @@ fn a_dictionary_does_not_outlive_its_schema() {
     Arc::make_mut(&mut table.schema).version += 1;
     assert!(!table.read(&dictionaries, r#"j["a"] == 1"#, &cancel));
     assert_eq!(memory.used.load(Relaxed), 0);
+}
+
+#[test]
+fn a_list_is_compared_only_with_lists_of_the_same_length_and_elements() {
+    let lists = [
+        "[1,2]", "[2,1]", "[1.0,2]", "[1,2,3]", "[1,3]", "[]", "1", "null",
+    ];
+    let (table, _) = Table::of_values(lists.repeat(10).into_iter().map(str::to_owned));
+    let dictionaries = Dictionaries::new(80);
+    let cancel = &Cancel::new();
+    for (list, expected) in [("[1,2]", &[0, 1, 2][..]), ("[]", &[5])] {
+        let text = format!(r#"j["a"] == {list}"#);
+        assert!(!(0..2).any(|_| table.read(&dictionaries, &text, cancel)));
+        let filter = predicate(&table.schema, &text);
+        let trace = crate::explain::FilterTrace::default();
+        let applied = dictionaries.apply(
+            [&*filter],
+            &table.schema,
+            BitSet::full(80),
+            |_, rows| Ok(rows),
+            trace,
+            cancel,
+        );
+        let (rows, rest) = applied.unwrap();
+        assert!(
+            rows.ones()
+                .eq((0..80).filter(|row| expected.contains(&(row % 8))))
+        );
+        assert_eq!(rest, [&*filter]);
+    }
 }
