@@ -7,17 +7,18 @@ import numpy as np
 import pytest
 from indexes import wait_for_indexes
 from pymilvus import DataType, MilvusClient
+from server import wait_until
 
 
-def fill(client, name, index_type, **params):
+def fill(client, name, index_type, dim=32, **params):
     """A collection with 6,000 indexed rows. Returns their vectors, and 20 more."""
     schema = client.create_schema()
     schema.add_field("id", DataType.INT64, is_primary=True)
-    schema.add_field("v", DataType.FLOAT_VECTOR, dim=32)
+    schema.add_field("v", DataType.FLOAT_VECTOR, dim=dim)
     index = client.prepare_index_params()
     index.add_index("v", index_type=index_type, metric_type="L2", params=params)
     client.create_collection(name, schema=schema, index_params=index, consistency_level="Strong")
-    vectors = np.random.default_rng(1).standard_normal((6_020, 32), dtype=np.float32)
+    vectors = np.random.default_rng(1).standard_normal((6_020, dim), dtype=np.float32)
     bulk.insert(client, name, 0, vectors[:6_000])
     client.flush(name)
     wait_for_indexes(client, name)
@@ -70,11 +71,32 @@ def test_other_index_types_name_the_graph_that_serves_them_and_keep_their_effort
     assert distances(**{effort: 200}) > 1.5 * distances(ef=64)
 
 
+@pytest.fixture
+def own_server(start_server):
+    """A server and its client. On a shared server, other tests could take the spare memory."""
+    server = start_server(env={"HOLDFAST_COORDINATOR__INDEX_ROWS_MIN": "1"})
+    client = MilvusClient(server.uri)
+    yield server, client
+    client.close()
+
+
 @pytest.mark.process
-def test_filters_on_dynamic_keys_choose_their_methods_and_keep_their_hits(start_server, request):
-    # On a shared server, other tests could take the spare memory that a dictionary needs.
-    client = MilvusClient(start_server(env={"HOLDFAST_COORDINATOR__INDEX_ROWS_MIN": "1"}).uri)
-    request.addfinalizer(client.close)
+def test_a_walk_is_enough_for_the_codes_of_later_scans_to_be_derived(own_server):
+    server, client = own_server
+    vectors = fill(client, "wide", "HNSW", dim=256, M=4, efConstruction=8)
+
+    def memory():
+        return server.metric("holdfast_runtime_memory_bytes", kind="sealed")
+
+    before = memory()
+    hits = client.search("wide", [vectors[0]], limit=1, search_params={"params": {"ef": 8, "explain": True}})
+    assert [work["method"] for work in hits[0][0]["entity"]["$explain"]] == ["graph"]
+    wait_until("the 1-bit codes take memory", lambda: memory() - before >= 6_000 * (256 // 8 + 16))
+
+
+@pytest.mark.process
+def test_filters_on_dynamic_keys_choose_their_methods_and_keep_their_hits(own_server):
+    _, client = own_server
     name = "pages"
     vectors = np.random.default_rng(2).standard_normal((6_000, 8), dtype=np.float32)
     client.create_collection(name, 8, metric_type="L2", consistency_level="Strong")
@@ -102,7 +124,10 @@ def test_filters_on_dynamic_keys_choose_their_methods_and_keep_their_hits(start_
     assert steps("x < 0", vectors[:, 0] < 0) == [("x", "scan")]
 
 
-def test_a_selective_pattern_is_matched_only_with_the_nearest_candidates(client, name):
+@pytest.mark.process
+def test_a_selective_pattern_is_matched_only_with_the_nearest_candidates(own_server):
+    _, client = own_server
+    name = "titles"
     vectors = np.random.default_rng(3).standard_normal((20_000, 8), dtype=np.float32)
     client.create_collection(name, 8, metric_type="L2", consistency_level="Strong")
     ids = np.arange(len(vectors))
