@@ -50,7 +50,7 @@ def _rows(count: int, words: list[str]) -> list[Row]:
             "id": key,
             "uuid": _uuid(key),
             "user": f"u{users[key // FILE_PASSAGES]}",
-            "path": f"/home/u{users[key // FILE_PASSAGES]}/{key // FILE_PASSAGES}.pdf",
+            "path": f"files/u{users[key // FILE_PASSAGES]}/{key // FILE_PASSAGES}.pdf",
             "language": ("de", "en", "fr")[key % 3],
             "price": int(rng.integers(100_000)) / 100,
             "groups": rng.integers(GROUPS, size=1 + key % 8).tolist(),
