@@ -25,7 +25,7 @@ use crate::{
 /// for the disk's read-ahead.
 const PREFETCHED_MAX: usize = 1_024;
 
-/// One search over the allowed rows.
+/// A vector search in one column of a sealed segment, limited to the rows that it may return.
 pub(super) struct VectorSearch<'a> {
     pub(super) spec: &'a SearchSpec,
     pub(super) column: &'a VectorColumn,
