@@ -9,6 +9,7 @@
 //! | [`dense`]  | f32 and i8 distances by simsimd, binary ones by popcount                     |
 //! | [`half16`] | binary16 and bfloat16 rows against an f32 query, accumulated in f32          |
 //! | [`codes`]  | inner products of 8-bit codes                                                |
+//! | [`nibbles`] | inner products of 8-bit codes with 4-bit values                             |
 //! | [`floats`] | sums, maxima and rounding that prepare queries and rows                      |
 //! | [`lookup`] | estimated distances to 32 rows at a time, from 1-bit codes                  |
 //! | [`gather`] | a block for those from the 1-bit codes of any rows                           |
@@ -21,6 +22,7 @@ pub(crate) mod floats;
 pub(crate) mod gather;
 mod half16;
 pub(crate) mod lookup;
+pub(crate) mod nibbles;
 pub(crate) mod scalar;
 pub(crate) mod tile;
 

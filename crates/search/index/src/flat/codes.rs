@@ -9,6 +9,9 @@
 //!
 //! With an allowance for rounding, this gives an interval around the distance that [`flat_search`]
 //! computes.
+//!
+//! The high and the low four bits of the codes are stored apart. The high bits alone are a coarse code
+//! with a larger error. Its interval rules out most rows, so a scan reads little more than half the bytes.
 
 use holdfast_types::{Metric, VectorType};
 
@@ -17,13 +20,9 @@ use super::{
     shortlist::{Shortlist, length_from, rounding},
 };
 use crate::{
-    aligned::advise_huge_pages,
+    aligned::Aligned,
     allow::AllowedRows,
-    kernel::{
-        Scan,
-        codes::{self, CodeQuery, PAD},
-        floats, prefetch, prefetch_line, with_distance, with_wide_vectors,
-    },
+    kernel::{Scan, floats, nibbles, prefetch, prefetch_line, with_distance, with_wide_vectors},
     rows::{FloatRows, float_query},
     search::{Cancel, Cancelled, DistanceRange, Neighbor, TopK},
     vectors::{QueryVector, VectorData},
@@ -36,11 +35,13 @@ const DIM_MIN: usize = 48;
 const ROWS_PER_HIT_MIN: usize = 4;
 /// Maximum number of rows in the sample that gives the mean.
 const MEAN_SAMPLE: usize = 64;
-/// Number of rows whose codes are prefetched ahead of the one that is being compared.
-const ROWS_AHEAD: usize = 12;
-/// Number of rows whose inner products are computed before their intervals. In two short loops, the
+/// Number of rows whose inner products are computed before their intervals. In short loops, the
 /// processor works on several rows at once.
 const BATCH_ROWS: usize = 64;
+/// Added to a code to store it unsigned.
+const BIAS: u8 = 128;
+/// The value that a coarse code assumes for its missing low bits.
+const LOW_ASSUMED: u8 = 8;
 
 /// The 8-bit codes of rows that have no index. They make exact searches faster, and do not change
 /// their results.
@@ -48,8 +49,21 @@ pub struct FlatCodes {
     metric: Metric,
     mean: Vec<f32>,
     mean_length: f32,
-    codes: Vec<u8>,
+    /// The [`high_bits`] of all codes, row after row.
+    high: Aligned<u8>,
+    /// The [`low_bits`] of all codes, row after row.
+    low: Aligned<u8>,
     rows: Vec<Quantized>,
+}
+
+#[inline(always)]
+fn high_bits(code: i8) -> u8 {
+    BIAS.wrapping_add_signed(code) >> 4
+}
+
+#[inline(always)]
+fn low_bits(code: i8) -> u8 {
+    BIAS.wrapping_add_signed(code) & 15
 }
 
 /// The scale and quantization error of one vector's codes.
@@ -61,10 +75,12 @@ struct Quantized {
     length: f32,
     /// Length of the difference between the vector and what the codes stand for.
     error: f32,
+    /// Like `error`, for the coarse codes.
+    coarse_error: f32,
 }
 
 impl Quantized {
-    /// Quantizes `vector` into `codes`, and overwrites `vector` with the residual. `None` if its
+    /// Quantizes `vector` into the start of `codes`, and overwrites `vector`. `None` if its
     /// norm is too large or not finite.
     fn new(vector: &mut [f32], codes: &mut [i8]) -> Option<Self> {
         with_wide_vectors(
@@ -72,15 +88,20 @@ impl Quantized {
             || {
                 let square = floats::dot(vector, vector);
                 let length = length_from(square)?;
-                let step = floats::quantize(vector, codes);
+                let step = floats::quantize(vector, &mut codes[..vector.len()]);
                 for (x, &code) in vector.iter_mut().zip(&*codes) {
                     *x -= step * f32::from(code);
+                }
+                let error = length_from(floats::dot(vector, vector))?;
+                for (x, &code) in vector.iter_mut().zip(&*codes) {
+                    *x += step * (f32::from(low_bits(code)) - f32::from(LOW_ASSUMED));
                 }
                 Some(Self {
                     step,
                     square,
                     length,
-                    error: length_from(floats::dot(vector, vector))?,
+                    error,
+                    coarse_error: length_from(floats::dot(vector, vector))?,
                 })
             },
         )
@@ -108,23 +129,25 @@ impl FlatCodes {
         let source =
             FloatRows::new(*data, metric).filter(|_| helps && metric.applies_to(data_type))?;
         let mean = sample_mean(&source);
+        let stride = nibbles::bytes_for(dim);
         let mut built = Self {
             metric,
             mean_length: length_from(floats::dot(&mean, &mean))?,
             mean,
-            codes: Vec::with_capacity(data.len() * dim.next_multiple_of(PAD)),
+            high: Aligned::zeros(data.len() * stride),
+            low: Aligned::zeros(data.len() * stride),
             rows: Vec::with_capacity(data.len()),
         };
-        advise_huge_pages(built.codes.spare_capacity_mut());
         let mut row = vec![0.0; dim];
-        let mut codes = vec![0; dim];
+        let mut codes = vec![0; dim.next_multiple_of(nibbles::GROUP)];
         for i in 0..data.len() {
             if !source.read_finite(i, &mut row) {
                 return None;
             }
             floats::centre(&mut row, &built.mean);
             built.rows.push(Quantized::new(&mut row, &mut codes)?);
-            codes::store(&codes, &mut built.codes);
+            nibbles::store(&codes, high_bits, &mut built.high[i * stride..]);
+            nibbles::store(&codes, low_bits, &mut built.low[i * stride..]);
         }
         Some(built)
     }
@@ -144,7 +167,7 @@ impl FlatCodes {
     /// What [`Self::bytes`] will be for this number of rows and dimensions.
     #[must_use]
     pub fn bytes_for(rows: usize, dim: usize) -> usize {
-        rows * (dim.next_multiple_of(PAD) + size_of::<Quantized>()) + dim * size_of::<f32>()
+        rows * (2 * nibbles::bytes_for(dim) + size_of::<Quantized>()) + dim * size_of::<f32>()
     }
 
     /// The same hits as [`flat_search`], bit for bit. `data` are the vectors that the codes were
@@ -206,7 +229,9 @@ fn sample_mean(rows: &FloatRows<'_>) -> Vec<f32> {
 /// For one query, the interval that contains the distance to each row.
 struct Intervals<'a> {
     codes: &'a FlatCodes,
-    query: CodeQuery,
+    /// The query's codes, padded with zeros.
+    query: Vec<i8>,
+    query_sum: i32,
     /// The constant term of the interval's midpoint, `base + per_square * |x|² + per_dot * s * <d,
     /// c>`.
     base: f32,
@@ -233,7 +258,7 @@ impl<'a> Intervals<'a> {
         if codes.metric == Metric::L2 {
             floats::centre(&mut vector, &codes.mean);
         }
-        let mut narrow = vec![0; dim];
+        let mut narrow = vec![0; dim.next_multiple_of(nibbles::GROUP)];
         let q = Quantized::new(&mut vector, &mut narrow)?;
         let rounding = rounding(dim);
         let (base, per_square, weight, size) = match codes.metric {
@@ -242,31 +267,39 @@ impl<'a> Intervals<'a> {
         };
         Some(Self {
             codes,
-            query: CodeQuery::new(narrow),
+            query_sum: narrow.iter().copied().map(i32::from).sum(),
+            query: narrow,
             base,
             per_square,
             per_dot: -weight * q.step,
             slack: rounding * size,
             slack_per_square: rounding * per_square,
             per_length: weight * (q.error + rounding * q.length),
-            per_error: weight * (q.length + q.error),
+            per_error: weight * (q.length + q.error) * (1.0 + rounding),
         })
     }
 
-    /// The codes of a row.
+    /// The interval of a row by its coarse codes. `high` is the query's inner product with their bits.
     #[inline(always)]
-    fn stored(&self, row: usize) -> &[u8] {
-        let stride = self.query.stride();
-        &self.codes.codes[row * stride..][..stride]
+    fn coarse(&self, row: u32, high: i32) -> (f32, f32) {
+        let x = &self.codes.rows[row as usize];
+        let low = i32::from(LOW_ASSUMED) * self.query_sum;
+        self.interval(x, high, low, x.coarse_error)
     }
 
-    /// The interval of a row, given the inner product of its codes with those of the query.
+    /// The interval of a row, given the query's inner products with its high and its low bits.
     #[inline(always)]
-    fn of(&self, row: usize, dot: i32) -> (f32, f32) {
-        let x = self.codes.rows[row];
+    fn fine(&self, row: u32, high: i32, low: i32) -> (f32, f32) {
+        let x = &self.codes.rows[row as usize];
+        self.interval(x, high, low, x.error)
+    }
+
+    #[inline(always)]
+    fn interval(&self, x: &Quantized, high: i32, low: i32, error: f32) -> (f32, f32) {
+        let dot = 16 * high + low - i32::from(BIAS) * self.query_sum;
         let middle = self.base + self.per_square * x.square + self.per_dot * (x.step * dot as f32);
         let radius = (self.slack + self.slack_per_square * x.square)
-            + (self.per_length * x.length + self.per_error * x.error);
+            + (self.per_length * x.length + self.per_error * error);
         (middle - radius, middle + radius)
     }
 
@@ -293,16 +326,33 @@ impl<'a> Intervals<'a> {
     /// Offers the first [`BATCH_ROWS`] of `rows` to the list.
     #[inline(always)]
     fn offer_batch(&self, rows: &[u32], list: &mut Shortlist) {
-        let mut dots = [0; BATCH_ROWS];
-        for (at, (dot, &row)) in dots.iter_mut().zip(rows).enumerate() {
-            if let Some(&ahead) = rows.get(at + ROWS_AHEAD) {
-                prefetch(self.stored(ahead as usize));
-            }
-            prefetch_line(&self.codes.rows[row as usize]);
-            *dot = self.query.dot(self.stored(row as usize));
+        let codes = self.codes;
+        let batch = &rows[..rows.len().min(BATCH_ROWS)];
+        for &row in batch {
+            prefetch_line(&codes.rows[row as usize]);
         }
-        for (&dot, &row) in dots.iter().zip(rows) {
-            list.offer(row as usize, self.of(row as usize, dot));
+        let mut high = [0; BATCH_ROWS];
+        nibbles::dots(&codes.high, rows, &self.query, &mut high[..batch.len()]);
+
+        // Keep the rows that coarse codes do not rule out, without a branch that could be mispredicted.
+        let mut kept = [0; BATCH_ROWS];
+        let mut count = 0;
+        for (at, &row) in batch.iter().enumerate() {
+            let (start, _) = self.coarse(row, high[at]);
+            kept[count] = row;
+            high[count] = high[at];
+            count += usize::from(start <= list.farthest());
+        }
+        let kept = &kept[..count];
+
+        let stride = nibbles::bytes_for(self.query.len());
+        for &row in kept.iter().take(nibbles::ROWS_AHEAD) {
+            prefetch(&codes.low[row as usize * stride..][..stride]);
+        }
+        let mut low = [0; BATCH_ROWS];
+        nibbles::dots(&codes.low, kept, &self.query, &mut low[..count]);
+        for (at, &row) in kept.iter().enumerate() {
+            list.offer(row as usize, self.fine(row, high[at], low[at]));
         }
     }
 }

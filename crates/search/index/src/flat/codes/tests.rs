@@ -32,6 +32,16 @@ fn awkward(rng: &mut StdRng, rows: usize, dim: usize, size: f32, offset: f32) ->
     values
 }
 
+/// Both intervals of a row.
+fn coarse_and_fine(intervals: &Intervals<'_>, row: u32) -> [(f32, f32); 2] {
+    let [high, low] = [&intervals.codes.high, &intervals.codes.low].map(|table| {
+        let mut dot = [0];
+        nibbles::dots(table, &[row], &intervals.query, &mut dot);
+        dot[0]
+    });
+    [intervals.coarse(row, high), intervals.fine(row, high, low)]
+}
+
 proptest! {
     #[test]
     fn hits_are_those_of_the_exact_search(
@@ -60,9 +70,9 @@ proptest! {
             let all = flat_search(&data, &query, metric, AllowedRows::All, rows, ALL, &cancel)?;
             if let Some(intervals) = Intervals::new(&codes, &query) {
                 for hit in &all {
-                    let row = hit.row as usize;
-                    let (start, end) = intervals.of(row, intervals.query.dot(intervals.stored(row)));
-                    prop_assert!((start..=end).contains(&hit.distance), "{start} {hit:?} {end}");
+                    for (start, end) in coarse_and_fine(&intervals, hit.row) {
+                        prop_assert!((start..=end).contains(&hit.distance), "{start} {hit:?} {end}");
+                    }
                 }
             }
             let mut bound = || {
@@ -92,8 +102,15 @@ fn few_rows_are_compared_exactly() {
         let intervals = Intervals::new(&codes, &query).unwrap();
         let candidates =
             intervals.candidates(&AllowedRows::All.to_vec(2000), 10, ALL, &Cancel::new());
-        assert!(candidates.unwrap().len() < 40, "{metric}");
-        let held = codes.codes.capacity() + size_of_val(&*codes.rows) + size_of_val(&*codes.mean);
+        let candidates = candidates.unwrap();
+        assert!(candidates.len() < 40, "{metric}");
+        let coarse_start = |row| coarse_and_fine(&intervals, row)[0].0;
+        let kept = (0..2000).filter(|&row| coarse_start(row) <= candidates[9].distance);
+        assert!(kept.count() < 200, "{metric}");
+        let held = codes.high.len()
+            + codes.low.len()
+            + size_of_val(&*codes.rows)
+            + size_of_val(&*codes.mean);
         assert_eq!(codes.bytes(), held);
     }
 }
