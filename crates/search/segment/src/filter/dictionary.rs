@@ -31,7 +31,10 @@ use std::{cmp::Ordering, fmt, ops::Range};
 
 use holdfast_index::SpareMemory;
 
-pub(crate) use self::cache::Dictionaries;
+pub(crate) use self::{
+    cache::{Dictionaries, Source},
+    groups::GroupingRound,
+};
 use self::{codes::CodeSet, lookup::Lookup, signatures::Signatures};
 use super::operand::Scalar;
 use crate::built_on_use::BuiltOnUse;

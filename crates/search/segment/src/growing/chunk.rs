@@ -10,7 +10,7 @@ use std::{
 
 use arrow_array::{ArrayRef, Int64Array, RecordBatch, UInt64Array};
 use arrow_select::concat::concat;
-use holdfast_expr::{FieldAccess, Predicate};
+use holdfast_expr::Predicate;
 use holdfast_index::{BitSet, Cancel, FlatCodes};
 use holdfast_types::{
     CollectionSchema, FieldId, Pk, Timestamp, TtlCutoff, columns, schema::TIMESTAMP_FIELD,
@@ -18,10 +18,13 @@ use holdfast_types::{
 };
 
 use crate::{
-    FilterMethod, GroupBy, GroupValue, SearchSpec, SegmentError,
+    FilterMethod, SearchSpec, SegmentError,
     explain::FilterTrace,
     fields,
-    filter::{self, TextMatches, dictionary::Dictionaries},
+    filter::{
+        self, TextMatches,
+        dictionary::{Dictionaries, GroupingRound},
+    },
     table::{self, RowChunk},
     terms::TermCache,
     vectors::{self, LazyCodes, VectorColumn},
@@ -203,9 +206,8 @@ impl Chunk {
         trace: FilterTrace<'_>,
         cancel: &Cancel,
     ) -> Result<BitSet, SegmentError> {
-        let column = |it: &FieldAccess, _| fields::column(&self.scalars, schema, it.field);
         self.dictionaries
-            .build_due(filter, schema, 1, column, cancel);
+            .build_due(filter, schema, &self.scalars, cancel);
         let scan = |filter: &Predicate, rows: BitSet| {
             trace.add(FilterMethod::Scan, filter, schema);
             self.dictionaries.record_scan(filter, schema, rows.count());
@@ -231,23 +233,16 @@ impl Chunk {
         }
     }
 
-    /// Returns `rows` without the groups `full`, as far as dictionaries know their rows. A grouping
-    /// search is about to rank `ranked` of them.
+    /// Returns `rows` without the full groups of a round, as far as dictionaries know their rows.
     pub(super) fn outside_groups(
         &self,
         schema: &CollectionSchema,
-        group_by: &GroupBy,
-        full: &[GroupValue],
-        ranked: usize,
-        rows: &BitSet,
+        round: GroupingRound<'_>,
+        mut rows: BitSet,
         cancel: &Cancel,
     ) -> Result<BitSet, SegmentError> {
-        let dictionaries = &self.dictionaries;
-        let read = dictionaries.record_grouping(group_by, schema, ranked.min(rows.count()));
-        let column = |it: &FieldAccess, _| fields::column(&self.scalars, schema, it.field);
-        dictionaries.build_due(&read, schema, 1, column, cancel);
-        let mut rows = rows.clone();
-        dictionaries.remove_groups(group_by, full, schema, &mut rows, cancel)?;
+        self.dictionaries
+            .remove_full_groups(round, schema, &self.scalars, &mut rows, cancel)?;
         Ok(rows)
     }
 

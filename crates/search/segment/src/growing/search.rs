@@ -9,6 +9,7 @@ use super::{GrowingSegment, chunk::Chunk};
 use crate::{
     GroupValue, Hit, Method, SearchSpec, SearchWork, SegmentError,
     by_element::{Numbering, elements_of},
+    filter::dictionary::GroupingRound,
     grouping, rows, table,
     vectors::VectorColumn,
 };
@@ -36,13 +37,12 @@ impl SearchedChunk<'_> {
         k: usize,
         cancel: &Cancel,
     ) -> Result<Cow<'_, BitSet>, SegmentError> {
-        let can_skip = !full.is_empty() && self.column.lists().is_none();
-        let Some(group_by) = spec.group_by.as_ref().filter(|_| can_skip) else {
+        let Some(round) = GroupingRound::of(spec, self.column, full, k) else {
             return Ok(Cow::Borrowed(&self.positions));
         };
         let rows = self
             .chunk
-            .outside_groups(schema, group_by, full, k, self.rows, cancel)?;
+            .outside_groups(schema, round, self.rows.clone(), cancel)?;
         Ok(Cow::Owned(
             self.column.allowed_positions(&rows).into_owned(),
         ))

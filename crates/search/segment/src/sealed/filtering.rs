@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use arrow_array::RecordBatch;
+use arrow_array::{ArrayRef, RecordBatch};
 use holdfast_expr::{FieldAccess, Predicate};
 use holdfast_index::{BitSet, Cancel};
 use holdfast_types::{CollectionSchema, PkList, Timestamp, TtlCutoff};
@@ -15,7 +15,7 @@ use crate::{
     explain::FilterTrace,
     fields,
     filter::{
-        self, TextMatches,
+        self, TextMatches, dictionary,
         estimate::{FilterEstimate, is_brief},
         truth,
     },
@@ -292,16 +292,27 @@ impl SealedSegment {
     }
 }
 
+impl dictionary::Source for Core {
+    fn chunks(&self) -> usize {
+        self.scalars.chunks()
+    }
+
+    fn read(
+        &self,
+        access: &FieldAccess,
+        schema: &CollectionSchema,
+        chunk: usize,
+    ) -> Result<ArrayRef, SegmentError> {
+        let batch = self.scalars.project(chunk, vec![access])?;
+        fields::column(&batch, schema, access.field)
+    }
+}
+
 impl Core {
     /// Builds the dictionaries that are due for this filter. That takes about as long as a scan.
     pub(super) fn build_dictionaries(&self, filter: &Predicate, cancel: &Cancel) {
         let schema = self.read_schema.get();
-        let column = |access: &FieldAccess, chunk| {
-            let batch = self.scalars.project(chunk, vec![access])?;
-            fields::column(&batch, &schema, access.field)
-        };
-        self.dictionaries
-            .build_due(filter, &schema, self.scalars.chunks(), column, cancel);
+        self.dictionaries.build_due(filter, &schema, self, cancel);
     }
 
     /// All rows with these keys.

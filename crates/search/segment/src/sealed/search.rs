@@ -19,7 +19,8 @@ use super::{
 };
 use crate::{
     FilterMethod, GroupValue, Hit, SearchSpec, SearchWork, SegmentError, TermSpec,
-    by_element::Numbering, error::all, explain::FilterTrace, grouping, rows, vectors::VectorColumn,
+    by_element::Numbering, error::all, explain::FilterTrace, filter::dictionary::GroupingRound,
+    grouping, rows, vectors::VectorColumn,
 };
 
 impl SealedSegment {
@@ -116,16 +117,13 @@ impl SealedSegment {
             cancel,
             ..
         } = *search;
-        let can_skip = !full.is_empty() && column.lists().is_none();
-        let Some(group_by) = spec.group_by.as_ref().filter(|_| can_skip) else {
+        let Some(round) = GroupingRound::of(spec, column, full, k) else {
             return search.nearest(query, k);
         };
-        let schema = self.schema();
-        let dictionaries = &self.core.dictionaries;
-        let read = dictionaries.record_grouping(group_by, &schema, k);
-        self.core.build_dictionaries(&read, cancel);
+        let core = &*self.core;
         let mut rows = search.allowed.clone().into_bits(self.len());
-        dictionaries.remove_groups(group_by, full, &schema, &mut rows, cancel)?;
+        core.dictionaries
+            .remove_full_groups(round, &self.schema(), core, &mut rows, cancel)?;
         if rows.count() == search.allowed.count(self.len()) {
             return search.nearest(query, k);
         }

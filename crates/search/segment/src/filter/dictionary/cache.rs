@@ -6,14 +6,14 @@
 
 use std::sync::Arc;
 
-use arrow_array::ArrayRef;
+use arrow_array::{ArrayRef, RecordBatch};
 use holdfast_expr::{FieldAccess, Predicate};
 use holdfast_index::{BitSet, Cancel};
 use holdfast_types::CollectionSchema;
 use parking_lot::Mutex;
 
 use super::{Dictionary, Lookup, plan};
-use crate::{FilterMethod, SegmentError, explain::FilterTrace, filter};
+use crate::{FilterMethod, SegmentError, explain::FilterTrace, fields, filter};
 
 /// Minimum number of rows for a dictionary. Fewer rows are always scanned.
 const ROWS_MIN: usize = 64;
@@ -21,7 +21,7 @@ const ROWS_MIN: usize = 64;
 pub(super) const PATHS_MAX: usize = 64;
 /// A filter with more fields and paths than this causes no builds, so that it does not displace the
 /// dictionaries of all other filters.
-const PATHS_OF_FILTER_MAX: usize = 16;
+const PATHS_OF_FILTER_MAX: usize = PATHS_MAX / 2;
 /// The most dictionaries that one read builds. Each takes a pass over its column.
 const BUILDS_OF_READ_MAX: usize = 2;
 /// The time to build a dictionary for one row, in the unit of [`filter::cost`].
@@ -32,6 +32,35 @@ const BACKOFF: u64 = 4;
 
 /// Conditions, each with the lookup that answers it.
 type Lookups<'p> = Vec<(&'p Predicate, Lookup<'p>)>;
+
+/// The rows from which dictionaries are built.
+pub(crate) trait Source {
+    /// The number of chunks in which a column is read.
+    fn chunks(&self) -> usize;
+
+    /// Reads one chunk of the column that holds a field or path.
+    fn read(
+        &self,
+        access: &FieldAccess,
+        schema: &CollectionSchema,
+        chunk: usize,
+    ) -> Result<ArrayRef, SegmentError>;
+}
+
+impl Source for RecordBatch {
+    fn chunks(&self) -> usize {
+        1
+    }
+
+    fn read(
+        &self,
+        access: &FieldAccess,
+        schema: &CollectionSchema,
+        _: usize,
+    ) -> Result<ArrayRef, SegmentError> {
+        fields::column(self, schema, access.field)
+    }
+}
 
 /// The dictionaries over a set of immutable rows, and the scan costs that decide when to build
 /// more.
@@ -177,16 +206,16 @@ impl Dictionaries {
 
     /// Records that a filter was evaluated row by row, for this many rows.
     pub(crate) fn record_scan(&self, filter: &Predicate, schema: &CollectionSchema, rows: usize) {
+        if self.rows < ROWS_MIN {
+            return;
+        }
         let mut costs: Vec<(&FieldAccess, u64)> = Vec::new();
         let conditions = filter.conjuncts().iter().flat_map(|condition| {
-            if plan::gains(condition) || plan::relaxed(condition).is_some() {
-                vec![condition]
-            } else {
-                disjuncts(condition)
-                    .iter()
-                    .filter(|it| plan::gains(it))
-                    .collect()
-            }
+            let gains_whole = plan::gains(condition) || plan::relaxed(condition).is_some();
+            let parts = disjuncts(condition)
+                .iter()
+                .filter(move |it| !gains_whole && plan::gains(it));
+            parts.chain(gains_whole.then_some(condition))
         });
         for condition in conditions {
             let cost = u64::from(filter::cost(condition)) * rows as u64;
@@ -227,27 +256,36 @@ impl Dictionaries {
 
     /// Whether [`Self::build_due`] would build a dictionary for this filter.
     pub(crate) fn is_build_due(&self, filter: &Predicate, schema: &CollectionSchema) -> bool {
-        first_due(&mut self.slots.lock(), filter, schema).is_some()
+        first_due(&mut self.slots.lock(), &|it| reads(filter, it), schema).is_some()
     }
 
     /// Builds this filter's dictionaries whose accumulated scan cost has reached the threshold.
-    /// `column` reads one of a field's `chunks`. If a build is abandoned, the filter is evaluated
-    /// row by row, which also reports any error.
+    /// If a build is abandoned, the filter is evaluated row by row, which also reports any error.
     pub(crate) fn build_due(
         &self,
         filter: &Predicate,
         schema: &CollectionSchema,
-        chunks: usize,
-        column: impl Fn(&FieldAccess, usize) -> Result<ArrayRef, SegmentError>,
+        source: &dyn Source,
+        cancel: &Cancel,
+    ) {
+        self.build_due_among(&|it| reads(filter, it), schema, source, cancel);
+    }
+
+    /// Like [`Self::build_due`], for the fields and paths that are wanted.
+    pub(super) fn build_due_among(
+        &self,
+        is_wanted: &dyn Fn(&FieldAccess) -> bool,
+        schema: &CollectionSchema,
+        source: &dyn Source,
         cancel: &Cancel,
     ) {
         for _ in 0..BUILDS_OF_READ_MAX {
-            let Some(access) = self.claim_build(filter, schema) else {
+            let Some(access) = self.claim_build(is_wanted, schema) else {
                 return;
             };
             let mut lacks_blocks = false;
-            let mut chunks = (0..chunks).map(|chunk| {
-                let read = column(&access, chunk);
+            let mut chunks = (0..source.chunks()).map(|chunk| {
+                let read = source.read(&access, schema, chunk);
                 lacks_blocks = matches!(read, Err(SegmentError::Missing(_)));
                 read.ok()
             });
@@ -263,9 +301,13 @@ impl Dictionaries {
         }
     }
 
-    fn claim_build(&self, filter: &Predicate, schema: &CollectionSchema) -> Option<FieldAccess> {
+    fn claim_build(
+        &self,
+        is_wanted: &dyn Fn(&FieldAccess) -> bool,
+        schema: &CollectionSchema,
+    ) -> Option<FieldAccess> {
         let mut slots = self.slots.lock();
-        let slot = first_due(&mut slots, filter, schema)?;
+        let slot = first_due(&mut slots, is_wanted, schema)?;
         slot.state = State::Building;
         Some(slot.access.clone())
     }
@@ -292,17 +334,20 @@ fn touch<'s>(
     slots.first_mut()
 }
 
-/// A slot that the filter reads, and whose dictionary should be built now.
+/// Whether a filter reads this field or path.
+fn reads(filter: &Predicate, access: &FieldAccess) -> bool {
+    let mut is_read = false;
+    filter.visit_accesses(&mut |it| is_read |= it == access);
+    is_read
+}
+
+/// The slot of a wanted field or path whose dictionary should be built now.
 fn first_due<'s>(
     slots: &'s mut [Slot],
-    filter: &Predicate,
+    is_wanted: &dyn Fn(&FieldAccess) -> bool,
     schema: &CollectionSchema,
 ) -> Option<&'s mut Slot> {
     slots.iter_mut().find(|slot| {
-        let mut is_read = false;
-        if slot.is_due() && slot.schema_version == schema.version {
-            filter.visit_accesses(&mut |access| is_read |= *access == slot.access);
-        }
-        is_read
+        slot.is_due() && slot.schema_version == schema.version && is_wanted(&slot.access)
     })
 }

@@ -132,8 +132,7 @@ impl Table {
     /// Does what a read does, and returns whether dictionaries have answered it.
     fn read(&self, dictionaries: &Dictionaries, filter: &str, cancel: &Cancel) -> bool {
         let filter = predicate(&self.schema, filter);
-        let column = |it: &FieldAccess, _| fields::column(&self.batch, &self.schema, it.field);
-        dictionaries.build_due(&filter, &self.schema, 1, column, cancel);
+        dictionaries.build_due(&filter, &self.schema, &self.batch, cancel);
         let is_answered = dictionaries.lookup(&filter, &self.schema).is_some();
         if !is_answered {
             dictionaries.record_scan(&filter, &self.schema, self.batch.num_rows());
@@ -406,6 +405,14 @@ fn filters_on_ever_new_keys_displace_only_unused_dictionaries() {
         assert!(read(&on_key(0)) && !read(&on_key(key)));
     }
     assert!(read(&on_key(0)) && !read(&on_key(1)));
+}
+
+#[test]
+fn a_filter_on_thirty_keys_gets_its_dictionaries() {
+    let table = Table::of_digits();
+    let dictionaries = Dictionaries::new(2_000);
+    let filter = Vec::from_iter((0..30).map(|key| format!(r#"j["k{key}"] == 1"#))).join(" or ");
+    assert!((0..30).any(|_| table.read(&dictionaries, &filter, &Cancel::new())));
 }
 
 #[test]
