@@ -35,6 +35,7 @@ PEERS = ("redis", "milvus", "pgvector", *LIBRARIES)
 #: A library may be named with other codes than its first choice. Which index of Faiss wins depends on the case.
 DEFAULT_PEERS = (*PEERS, "faiss:sq8")
 APPLICATION_PEERS = ("pgvector", "qdrant")
+BUSY_PEERS = ("qdrant", "zvec")
 #: Idle threads of BLAS and OpenMP spin, which would count as the time of a library.
 ONE_THREAD = {"OMP_NUM_THREADS": "1", "OPENBLAS_NUM_THREADS": "1"}
 
@@ -72,6 +73,7 @@ def parse() -> argparse.Namespace:
     add("cases", nargs="*", metavar="CASE", help="only these cases")
     add("--bin", type=binary, action="append", default=[], metavar="[NAME=]PATH", help="Holdfast; may be repeated")
     add("--applications", action="store_true", help="measure the calls of a retrieval application instead")
+    add("--busy", action="store_true", help="keep Holdfast busy with many connections, beside the libraries")
     add("--fast", action="store_true", help="also measure the first binary with the layout `fast`")
     add("--peers", type=peers, default=DEFAULT_PEERS, help=f"some of {','.join(DEFAULT_PEERS)} (all), or none")
     add("--redis", type=Path, metavar="PATH", help="the server of Redis 8 (from conda-forge)")
@@ -89,7 +91,7 @@ def parse() -> argparse.Namespace:
     add("--recall", type=float, default=0.95, help="the recall that each server must reach (0.95)")
     add("--rounds", type=positive, default=5, help="turns of each server in each case (5)")
     add("--seconds", type=positive, default=2, help="the longest turn, and that of `throughput` and `inserts` (2)")
-    add("--connections", type=positive, default=16, help="connections in `throughput` (16)")
+    add("--connections", type=positive, default=16, help="connections in `throughput` and with --busy (16)")
     add("--insert-rate", type=positive, default=200, help="rows per second in `inserts` (200)")
     add("--work", type=Path, default=Path(__file__).resolve().parents[2] / "target" / "servers", help="for all files")
     add("--out", type=Path, help="for the results (`results` below --work)")
@@ -108,6 +110,11 @@ def parse() -> argparse.Namespace:
             options.peers = APPLICATION_PEERS
         if options.cases or options.fast or set(options.peers) - set(APPLICATION_PEERS):
             parser.error("--applications takes no CASE and no --fast, and its peers are pgvector and qdrant")
+    if options.busy:
+        if options.peers is DEFAULT_PEERS:
+            options.peers = BUSY_PEERS
+        if options.applications or any(name.partition(":")[0] not in LIBRARIES for name in options.peers):
+            parser.error("--busy takes no --applications, and its peers are libraries")
     options.work = options.work.resolve()
     return options
 
@@ -120,9 +127,10 @@ def run(options: argparse.Namespace, milvus: Path | None, postgres: Path | None,
     import report
     from workload import Workload
 
-    if unknown := set(options.cases) - set(measure.CASES):
-        raise SystemExit(f"no such case: {', '.join(sorted(unknown))}; the cases are {', '.join(measure.CASES)}")
-    options.cases = options.cases or list(measure.CASES)
+    known = list(measure.BUSY_TURNS if options.busy else measure.CASES)
+    if unknown := set(options.cases) - set(known):
+        raise SystemExit(f"no such case: {', '.join(sorted(unknown))}; the cases are {', '.join(known)}")
+    options.cases = options.cases or known
     later = options.rounds * measure.rows_per_turn(options)
     workload = Workload(options.data, options.rows, options.queries, later, options.hard)
     chosen: list[engines.Engine] = [engines.Holdfast(name, path, options.work) for name, path in options.bin]
@@ -148,7 +156,8 @@ def run(options: argparse.Namespace, milvus: Path | None, postgres: Path | None,
         idle = engines.wait_until_idle(chosen)
         results = {
             "setup": f"{workload.rows:,} {workload.source} of {workload.dim} dimensions, recall at least "
-            f"{options.recall}, medians of {options.rounds} rounds, {os.cpu_count()} cores",
+            f"{options.recall}, medians of {options.rounds} rounds, {os.cpu_count()} cores"
+            + (f", Holdfast on {options.connections} busy connections" if options.busy else ""),
             "machine": {"kind": platform.machine(), "cores": os.cpu_count(), "load_before": load},
             "options": vars(options),
             "servers": {

@@ -176,13 +176,14 @@ class Milvus(Client):
     def ping(self) -> None:
         self._client.get_server_version()
 
-    def encode(self, vector: np.ndarray) -> bytes:
+    def encode(self, vector: np.ndarray, limit: int = 10, condition: str = "") -> bytes:
         group = common_pb2.PlaceholderGroup()
         group.placeholders.add(tag="$0", type=common_pb2.FloatVector, values=[vector.astype("<f4").tobytes()])
-        params = {"anns_field": "v", "topk": "10", "metric_type": "IP", "params": json.dumps(self._effort())}
+        params = {"anns_field": "v", "topk": str(limit), "metric_type": "IP", "params": json.dumps(self._effort())}
         request = milvus_pb2.SearchRequest(
             collection_name=NAME,
             placeholder_group=group.SerializeToString(),
+            dsl=condition,
             dsl_type=common_pb2.BoolExprV1,
             search_params=[{"key": key, "value": value} for key, value in params.items()],
             nq=1,
@@ -192,8 +193,8 @@ class Milvus(Client):
         )
         return http2.message(request.SerializeToString())
 
-    def connect(self) -> http2.Connection:
-        return http2.Connection(self._port, "/milvus.proto.milvus.MilvusService/Search")
+    def connect(self, method: str = "Search") -> http2.Connection:
+        return http2.Connection(self._port, f"/milvus.proto.milvus.MilvusService/{method}")
 
     def decode(self, answer: Any) -> list[int]:
         results = milvus_pb2.SearchResults.FromString(answer)

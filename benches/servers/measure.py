@@ -10,10 +10,11 @@ import selectors
 import statistics
 import time
 from collections.abc import Callable, Iterator
-from typing import Any
+from typing import Any, cast
 
+import http2
 import numpy as np
-from clients import EXACT, TARGET, Remote
+from clients import EXACT, TARGET, Milvus, Remote
 from engines import Engine
 from workload import Search, Workload
 
@@ -25,6 +26,7 @@ INSERTS_PER_SECOND = 10
 
 #: The figures of one turn, by name.
 Figures = dict[str, float]
+Turn = Callable[[Engine, Workload, Search, argparse.Namespace], Figures]
 
 
 @dataclasses.dataclass(frozen=True)
@@ -33,7 +35,7 @@ class Case:
 
     title: str
     search: Search
-    turn: Callable[[Engine, Workload, Search, argparse.Namespace], Figures]
+    turn: Turn
 
 
 @dataclasses.dataclass(frozen=True)
@@ -133,8 +135,39 @@ def ping(engine: Engine, workload: Workload, _: Search, __: argparse.Namespace) 
 
 
 def throughput(engine: Engine, workload: Workload, search: Search, options: argparse.Namespace) -> Figures:
-    """Many connections, each of which sends its next request as soon as it has an answer."""
+    """Plain searches on many connections."""
     requests = [engine.remote.encode(vector) for vector in workload.queries]
+    figures, answers = _saturate(engine, engine.remote.connect, requests, options)
+    return figures | _recall(engine, workload, search, answers)
+
+
+def busy_search(engine: Engine, workload: Workload, search: Search, options: argparse.Namespace) -> Figures:
+    """Searches with a limit and a filter that keep Holdfast as busy as a library that is called in a loop."""
+    client = cast(Milvus, engine.client)
+    requests = [client.encode(vector, search.limit, search.filter(at)) for at, vector in enumerate(workload.queries)]
+    figures, answers = _saturate(engine, client.connect, requests, options)
+    return figures | _recall(engine, workload, search, answers)
+
+
+def busy_ping(engine: Engine, _: Workload, __: Search, options: argparse.Namespace) -> Figures:
+    """Like `busy_search`, with a call that searches nothing."""
+    client = cast(Milvus, engine.client)
+    figures, _answers = _saturate(engine, lambda: client.connect("GetVersion"), [http2.message(b"")], options)
+    return figures
+
+
+def _recall(engine: Engine, workload: Workload, search: Search, answers: list[tuple[int, Any]]) -> Figures:
+    found = {query: engine.remote.decode(answer) for query, answer in answers}
+    return {"recall": statistics.mean(workload.recall(search, query, keys) for query, keys in found.items())}
+
+
+def _saturate(
+    engine: Engine, connect: Callable[[], Any], requests: list[bytes], options: argparse.Namespace
+) -> tuple[Figures, list[tuple[int, Any]]]:
+    """Opens many connections, each of which sends its next request as soon as it has an answer.
+
+    Returns the figures, and each answer with the number of its request.
+    """
     answers: list[tuple[int, Any]] = []
     with contextlib.ExitStack() as stack:
         selector = stack.enter_context(selectors.DefaultSelector())
@@ -159,9 +192,7 @@ def throughput(engine: Engine, workload: Workload, search: Search, options: argp
                         if time.perf_counter() < end:
                             idle.append(key.data)
 
-        connections = [
-            stack.enter_context(contextlib.closing(engine.remote.connect())) for _ in range(options.connections)
-        ]
+        connections = [stack.enter_context(contextlib.closing(connect())) for _ in range(options.connections)]
         for connection in connections:
             selector.register(connection, selectors.EVENT_READ, connection)
         run(options.seconds / 10)  # new connections are slow at first
@@ -169,14 +200,13 @@ def throughput(engine: Engine, workload: Workload, search: Search, options: argp
         before, own, began = engine.cpu_seconds(), time.process_time(), time.perf_counter()
         run(options.seconds)
         took, own, used = time.perf_counter() - began, time.process_time() - own, engine.cpu_seconds() - before
-    found = {query: engine.remote.decode(answer) for query, answer in answers}
-    return {
+    figures = {
         "queries_per_second": len(answers) / took,
         "cpu_ms": used / len(answers) * 1e3,
         "server_cores": used / took,
         "client_cores": own / took,
-        "recall": statistics.mean(workload.recall(search, query, keys) for query, keys in found.items()),
     }
+    return figures, answers
 
 
 def beside_inserts(engine: Engine, workload: Workload, search: Search, options: argparse.Namespace) -> Figures:
@@ -243,6 +273,11 @@ CASES = {
     "throughput": Case("many connections", Search(), throughput),
     "inserts": Case("while rows are inserted", Search(), beside_inserts),
 }
+#: The cases of --busy, and Holdfast's turn in each.
+BUSY_TURNS: dict[str, Turn] = {
+    **dict.fromkeys(("single", "limit-100", "filter-10", "filter-1"), busy_search),
+    "ping": busy_ping,
+}
 
 
 def run(engines: list[Engine], workload: Workload, options: argparse.Namespace) -> dict[str, dict[str, Any]]:
@@ -266,7 +301,8 @@ def run(engines: list[Engine], workload: Workload, options: argparse.Namespace) 
         for number in range(options.rounds):
             # The order changes, so that no server always follows the same one.
             for engine in taking_part[::-1] if number % 2 else taking_part:
-                results[name][engine.name]["rounds"].append(case.turn(engine, workload, search, options))
+                turn = BUSY_TURNS[name] if options.busy and not engine.is_peer else case.turn
+                results[name][engine.name]["rounds"].append(turn(engine, workload, search, options))
         for result in results[name].values():
             result |= {what: statistics.median(r[what] for r in result["rounds"]) for what in result["rounds"][0]}
         print(f"{name}: {time.monotonic() - began:.0f} s", flush=True)

@@ -50,7 +50,8 @@ def tables(run: dict[str, Any]) -> str:
         out.append(f"| {title} | {' | '.join(cells.get(name, '') for name in servers)} |")
 
     for what, title in (("cpu_ms", "the server's CPU time"), ("elapsed_ms", "median elapsed time")):
-        head(f"{title} per query, ms")
+        if any(what in results[first] for results in cases.values()):
+            head(f"{title} per query, ms")
         for case, results in cases.items():
             if what in results[first]:
                 cells = {name: _number(result[what]) for name, result in results.items()}
@@ -59,7 +60,7 @@ def tables(run: dict[str, Any]) -> str:
                 line(CASES[case].title, cells)
     head("")
     for case, what, title in DETAILS:
-        if case in cases:
+        if case in cases and what in cases[case][first]:
             line(f"{CASES[case].title}: {title}", {name: _number(r[what]) for name, r in cases[case].items()})
     for what, title in (("build_cpu_seconds", "inserting, indexing, compacting: CPU s"), ("idle", "idle: cores")):
         line(title, {name: _number(server[what]) for name, server in servers.items()})
