@@ -132,6 +132,16 @@ impl BitSet {
         self.words[i / 64] &= !(1 << (i % 64));
     }
 
+    /// Whether all set bits are set in `other` too.
+    ///
+    /// # Panics
+    /// If the lengths differ.
+    pub(crate) fn is_subset(&self, other: &Self) -> bool {
+        assert_eq!(self.len, other.len, "bit sets of different length");
+        let pairs = self.words.iter().zip(&other.words);
+        pairs.fold(0, |extra, (a, b)| extra | (a & !b)) == 0
+    }
+
     /// Clears the bits that are not set in `other`.
     ///
     /// # Panics

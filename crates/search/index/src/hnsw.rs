@@ -14,7 +14,8 @@
 //! | [`search`]      | one search: chooses between walks and a scan                               |
 //! | [`beyond`]      | searches in a range with a lower bound                                     |
 //! | [`sign_codes`]  | 1-bit codes of the rows, which are derived in memory                       |
-//! | [`sign_scan`]   | rules out most rows of a scan by those                                     |
+//! | [`sign_blocks`] | a copy of the 1-bit codes that scans ask for, in blocks                    |
+//! | [`sign_scan`]   | rules out most rows of a scan by their 1-bit codes                         |
 //! | [`rescore`]     | compares candidates exactly                                                |
 //! | [`blind_spots`] | near-duplicates and outliers, which walks can miss                         |
 //! | [`tuning`]      | what searches for a sample of the rows show about an index                 |
@@ -43,6 +44,7 @@ mod pool;
 mod quantizer;
 mod rescore;
 mod search;
+mod sign_blocks;
 mod sign_codes;
 mod sign_scan;
 mod target;

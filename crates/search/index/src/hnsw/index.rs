@@ -589,9 +589,9 @@ impl HnswIndex {
         })
     }
 
-    /// Whether data rows and segment rows are the same.
-    pub(super) fn has_all_rows(&self) -> bool {
-        self.rows.is_none()
+    /// The segment row of each data row. `None` if the two are the same.
+    pub(super) fn segment_rows(&self) -> Option<&[u32]> {
+        self.rows.as_ref().map(Section::get)
     }
 
     pub(super) fn codes(&self) -> Option<&Codes> {

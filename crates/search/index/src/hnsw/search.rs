@@ -1,6 +1,7 @@
 //! Runs one search in an HNSW index, by a walk or a scan.
 
 use std::{
+    borrow::Cow,
     cell::{Cell, RefCell},
     ops::Bound,
 };
@@ -284,12 +285,19 @@ impl Search<'_> {
 
     /// The data rows that are allowed, ascending.
     pub(super) fn allowed_rows(&self) -> Vec<u32> {
+        self.allowed_data_rows().positions()
+    }
+
+    /// One bit for each data row, which is set if the row is allowed.
+    pub(super) fn allowed_data_rows(&self) -> Cow<'_, BitSet> {
         let rows = self.index.len();
-        match self.allow {
-            AllowedRows::Bits(bits) if !self.index.has_all_rows() => (0..rows as u32)
-                .filter(|&row| bits.get(self.index.segment_row(row) as usize))
-                .collect(),
-            allow => allow.to_vec(rows),
+        let AllowedRows::Bits(bits) = self.allow else {
+            return Cow::Owned(BitSet::full(rows));
+        };
+        match self.index.segment_rows() {
+            None if bits.len() == rows => Cow::Borrowed(bits),
+            None => Cow::Owned(BitSet::from_words(bits.words().to_vec(), rows)),
+            Some(rows) => Cow::Owned(BitSet::from_values(rows, |row| bits.get(row as usize))),
         }
     }
 

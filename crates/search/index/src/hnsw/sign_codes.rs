@@ -5,17 +5,15 @@
 //! Files do not hold these codes. [`HnswIndex::derive_sign_codes`] derives them from the 8-bit codes.
 //! Until that is called, or if it got no memory, each scan derives a few, so that no search waits long.
 
-use std::{
-    slice::ChunksExact,
-    sync::{
-        Mutex, OnceLock,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+use std::sync::{
+    Mutex, OnceLock,
+    atomic::{AtomicBool, Ordering::Relaxed},
 };
 
 use super::{
     distances::CodeDistances,
     index::{Codes, HnswIndex},
+    sign_blocks::BlockCache,
 };
 use crate::{
     aligned::Aligned,
@@ -57,8 +55,7 @@ pub(super) struct Table {
     stride: usize,
     /// For each row its signs, then its [`Factors`]. One array, so that it gets huge pages.
     rows: Reserved,
-    /// The codes rearranged into blocks of 32 rows. Built by the first scan that needs most rows.
-    blocks: OnceLock<Option<Reserved>>,
+    pub(super) blocks: BlockCache,
 }
 
 /// What an estimate needs of a row besides its signs.
@@ -95,15 +92,17 @@ pub(super) struct Query {
 }
 
 /// An array together with its reservation in the memory budget.
-struct Reserved {
-    words: Aligned<u32>,
+pub(super) struct Reserved {
+    pub(super) words: Aligned<u32>,
     _memory: SpareMemory,
 }
 
 impl Reserved {
-    /// Allocates a zeroed array. `None` if the budget has no spare memory.
-    fn zeros(words: usize, cancel: &Cancel) -> Option<Self> {
-        let memory = cancel.reserve_spare(words * size_of::<u32>(), SparePriority::High)?;
+    /// Allocates a zeroed array, and also reserves `other_bytes` for data that its owner keeps with it.
+    /// `None` if the budget has no spare memory.
+    pub(super) fn zeros(words: usize, other_bytes: usize, cancel: &Cancel) -> Option<Self> {
+        let bytes = words * size_of::<u32>() + other_bytes;
+        let memory = cancel.reserve_spare(bytes, SparePriority::High)?;
         Some(Self {
             words: Aligned::zeros(words),
             _memory: memory,
@@ -172,7 +171,7 @@ impl SignCodes {
         {
             if partial.is_none() {
                 *partial =
-                    Reserved::zeros(index.len() * self.stride() * 4, cancel).map(|it| (it, 0));
+                    Reserved::zeros(index.len() * self.stride() * 4, 0, cancel).map(|it| (it, 0));
                 self.lacks_memory.store(partial.is_none(), Relaxed);
             }
             let Some((Reserved { words, .. }, done)) = &mut *partial else {
@@ -192,7 +191,7 @@ impl SignCodes {
                 self.table.get_or_init(|| Table {
                     stride: self.stride(),
                     rows,
-                    blocks: OnceLock::new(),
+                    blocks: BlockCache::default(),
                 });
             }
         }
@@ -260,24 +259,6 @@ impl Table {
     #[inline(always)]
     pub(super) fn block_words(&self) -> usize {
         self.stride * CHUNK_BITS
-    }
-
-    pub(super) fn has_blocks(&self) -> bool {
-        self.blocks.get().is_some_and(Option::is_some)
-    }
-
-    /// All rows in blocks. `None` if there was no memory for them.
-    pub(super) fn blocks(&self, cancel: &Cancel) -> Option<ChunksExact<'_, u32>> {
-        let words = self.block_words();
-        let blocks = self.blocks.get_or_init(|| {
-            let rows = Vec::from_iter(0..(self.rows.words.len() / (4 * self.stride)) as u32);
-            let mut blocks = Reserved::zeros(rows.len().div_ceil(ROWS) * words, cancel)?;
-            for (rows, block) in rows.chunks(ROWS).zip(blocks.words.chunks_mut(words)) {
-                self.gather(rows, block);
-            }
-            Some(blocks)
-        });
-        Some(blocks.as_ref()?.words.chunks_exact(words))
     }
 
     /// Puts up to 32 rows into a block. Its other slots get the first row of the table.

@@ -3,24 +3,23 @@
 //! The rows with the best estimates are compared by their 8-bit codes. Any other is ruled out if its
 //! estimate is some [`deviations`] beyond the last hit among those.
 
-use std::slice::ChunksExact;
-
 use super::{
     distances::CodeDistances,
     index::HnswIndex,
     pool::Pool,
     search::Search,
+    sign_blocks::{GATHER_COST, StoredBlocks},
     sign_codes::{Query, SignCodes, Table},
     walk::{Candidate, NodeDistance, nearest_of},
 };
 use crate::{
     aligned::Aligned,
-    allow::AllowedRows,
+    allow::BitSet,
     calibration::RecallTarget,
     kernel::{
         greater,
         lookup::{BITS_MAX, ROWS},
-        ones, with_wide_vectors,
+        ones, prefetch, with_wide_vectors,
     },
     search::{Cancel, Cancelled},
 };
@@ -36,8 +35,6 @@ const DIM_MIN: usize = 256;
 const SCANNED_PER_DERIVED: usize = 12;
 /// This many rows are gathered and estimated in the time in which one is compared by its 8-bit codes.
 const GATHERED_PER_CODE: usize = 5;
-/// This many rows of stored blocks are estimated in the time of a gathered one.
-const STORED_PER_GATHERED: usize = 3;
 /// About how many rows are not ruled out, for each hit.
 const KEPT_PER_HIT: usize = 12;
 /// Preparing a query takes as long as comparing this many rows.
@@ -76,7 +73,9 @@ impl HnswIndex {
         let scan = self.scan_cost(passing, k);
         match self.signs.get().and_then(SignCodes::table) {
             _ if walk < scan => walk,
-            Some(table) if table.has_blocks() || passing <= self.gathered_max() => scan,
+            Some(table) if passing <= self.gathered_max() || table.blocks.may_serve(passing) => {
+                scan
+            }
             _ => passing,
         }
     }
@@ -101,15 +100,9 @@ impl HnswIndex {
         passing.min(PREPARATION_ROWS + gathered / GATHERED_PER_CODE + kept)
     }
 
-    /// The most passing rows that a scan gathers into blocks. With more, it is faster to estimate
-    /// all rows.
+    /// The most passing rows for which gathering is faster than reading the blocks of all rows.
     fn gathered_max(&self) -> usize {
-        if self.has_all_rows() {
-            self.len() / STORED_PER_GATHERED
-        } else {
-            // The filter's bits are segment rows, which do not line up with the stored blocks.
-            self.len()
-        }
+        self.len() / GATHER_COST
     }
 }
 
@@ -141,19 +134,29 @@ pub(super) fn possible_hits(
     let Some((table, query)) = table.zip(query) else {
         return Ok(None);
     };
-    let scan = Scan {
+    let allowed = &*search.allowed_data_rows();
+    let stored = table.blocks.for_scan(table, allowed, count, search.cancel);
+    let rows = match &stored {
+        Some(stored) => &stored.rows,
+        None => &allowed.positions(),
+    };
+    let mut scan = Scan {
         search,
         distance,
         query,
+        rows,
+        allowed,
         best: Pool::new(2 * search.k + FIRST_EXTRA),
-        blocks: Vec::new(),
+        least: Vec::with_capacity(rows.len().div_ceil(ROWS)),
     };
-    let blocks = (count > index.gathered_max()).then(|| table.blocks(search.cancel));
     let rows = with_wide_vectors(
         #[inline(always)]
-        || match blocks.flatten() {
-            Some(blocks) => scan.of_stored(blocks),
-            None => scan.of_gathered(table),
+        || {
+            match &stored {
+                Some(stored) => scan.add_stored(table, stored)?,
+                None => scan.add_gathered(table)?,
+            }
+            scan.finish()
         },
     )?;
     let ruled_out = count.saturating_sub(rows.len());
@@ -161,85 +164,83 @@ pub(super) fn possible_hits(
     Ok(Some(rows))
 }
 
-/// A scan in progress. A row's position counts the slots of all blocks before it.
+/// A scan in progress.
 struct Scan<'a> {
     search: &'a Search<'a>,
     distance: &'a CodeDistances<'a>,
     query: Query,
-    /// The positions with the best estimates.
+    /// The data row at each position of the blocks. Stored blocks may have rows that are not allowed.
+    rows: &'a [u32],
+    allowed: &'a BitSet,
+    /// The positions of the allowed rows with the best estimates.
     best: Pool,
-    /// For each block, which rows are allowed, and the least distance that each can have.
-    blocks: Vec<(u32, [f32; ROWS])>,
-}
-
-/// Returns a mask of a block's first `count` rows. `count` is at least 1.
-#[inline(always)]
-fn first_rows(count: usize) -> u32 {
-    u32::MAX >> ROWS.saturating_sub(count)
+    /// For each block so far, the least distance that each of its rows can have.
+    least: Vec<[f32; ROWS]>,
 }
 
 impl Scan<'_> {
-    /// Estimates all rows.
     #[inline(always)]
-    fn of_stored(mut self, blocks: ChunksExact<'_, u32>) -> Result<Vec<u32>, Cancelled> {
-        let search = self.search;
-        self.blocks.reserve(blocks.len());
-        for (at, block) in blocks.enumerate() {
-            let allowed = match search.allow {
-                AllowedRows::All => u64::MAX,
-                AllowedRows::Bits(bits) => bits.words().get(at / 2).copied().unwrap_or(0),
-            };
-            let present = first_rows(search.index.len() - at * ROWS);
-            self.add(block, (allowed >> (at % 2 * ROWS)) as u32 & present)?;
+    fn add_stored(&mut self, table: &Table, stored: &StoredBlocks) -> Result<(), Cancelled> {
+        for block in stored.codes.words.chunks_exact(table.block_words()) {
+            self.add(block)?;
         }
-        self.finish(|position| position as u32)
+        Ok(())
     }
 
-    /// Estimates only the allowed rows.
     #[inline(always)]
-    fn of_gathered(mut self, table: &Table) -> Result<Vec<u32>, Cancelled> {
-        let rows = self.search.allowed_rows();
+    fn add_gathered(&mut self, table: &Table) -> Result<(), Cancelled> {
         let mut block = Aligned::zeros(table.block_words());
-        let mut ahead = rows.chunks(ROWS);
-        self.blocks.reserve(ahead.len());
+        let mut ahead = self.rows.chunks(ROWS);
         table.prefetch(ahead.next().unwrap_or_default());
-        for part in rows.chunks(ROWS) {
+        for part in self.rows.chunks(ROWS) {
             // Prefetch in two halves, because a processor has a limited number of outstanding cache
             // misses.
             let next = ahead.next().unwrap_or_default();
             table.prefetch(&next[..next.len() / 2]);
             table.gather(part, &mut block);
             table.prefetch(&next[next.len() / 2..]);
-            self.add(&block, first_rows(part.len()))?;
-        }
-        self.finish(|position| rows[position])
-    }
-
-    #[inline(always)]
-    fn add(&mut self, block: &[u32], allowed: u32) -> Result<(), Cancelled> {
-        self.search.cancel.check()?;
-        let first = self.blocks.len() * ROWS;
-        let farthest = self.best.farthest();
-        self.blocks.push((allowed, [0.0; ROWS]));
-        let mut estimates = [0.0; ROWS];
-        let least = &mut self.blocks[first / ROWS].1;
-        self.query.estimate(block, &mut estimates, least);
-        for i in ones(allowed & greater(&[farthest; ROWS], &estimates)) {
-            let distance = estimates[i];
-            let node = (first + i) as u32;
-            self.best.insert(Candidate { distance, node });
+            self.add(&block)?;
         }
         Ok(())
     }
 
+    /// Estimates the rows of the next block.
     #[inline(always)]
-    fn finish(mut self, row_at: impl Fn(usize) -> u32) -> Result<Vec<u32>, Cancelled> {
+    fn add(&mut self, block: &[u32]) -> Result<(), Cancelled> {
+        self.search.cancel.check()?;
+        let first = self.least.len() * ROWS;
+        prefetch(&self.rows[first..self.rows.len().min(first + ROWS)]);
+        let farthest = self.best.farthest();
+        let mut estimates = [0.0; ROWS];
+        let mut least = [0.0; ROWS];
+        self.query.estimate(block, &mut estimates, &mut least);
+        self.least.push(least);
+        for i in ones(greater(&[farthest; ROWS], &estimates)) {
+            if self.allowed_row(first + i).is_some() {
+                let distance = estimates[i];
+                let node = (first + i) as u32;
+                self.best.insert(Candidate { distance, node });
+            }
+        }
+        Ok(())
+    }
+
+    /// The data row at a position, unless it is not allowed or only pads the last block.
+    #[inline(always)]
+    fn allowed_row(&self, position: usize) -> Option<u32> {
+        let row = *self.rows.get(position)?;
+        self.allowed.get(row as usize).then_some(row)
+    }
+
+    /// The allowed rows that their estimates do not rule out.
+    #[inline(always)]
+    fn finish(mut self) -> Result<Vec<u32>, Cancelled> {
         let search = self.search;
         let nodes = self.search.index.nodes();
         let mut first = Vec::with_capacity(2 * search.k + FIRST_EXTRA);
         for position in self.best.nodes_from(0).map(|it| it.node as usize) {
-            self.blocks[position / ROWS].1[position % ROWS] = f32::NEG_INFINITY;
-            first.push(nodes[row_at(position) as usize]);
+            self.least.as_flattened_mut()[position] = f32::NEG_INFINITY;
+            first.push(nodes[self.rows[position] as usize]);
         }
         // Skip outliers, whose codes may make them seem much nearer than they are.
         first.retain(|node| !search.blind_spots.outliers().contains(node));
@@ -248,9 +249,9 @@ impl Scan<'_> {
             last.distance + CODE_DEVIATIONS * self.distance.deviation(last.distance)
         });
         let mut kept = Vec::with_capacity(KEPT_PER_HIT * search.k);
-        for (at, (allowed, least)) in self.blocks.iter().enumerate() {
-            for i in ones(allowed & !greater(least, &[bound; ROWS])) {
-                kept.push(row_at(at * ROWS + i));
+        for (at, least) in self.least.iter().enumerate() {
+            for i in ones(!greater(least, &[bound; ROWS])) {
+                kept.extend(self.allowed_row(at * ROWS + i));
             }
         }
         Ok(kept)

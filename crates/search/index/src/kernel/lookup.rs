@@ -14,6 +14,8 @@
 //! 32 bytes of codes hold two groups, 16 bytes each. In byte `p`, the low half belongs to row
 //! [`row_of`]`(p)` and the high half to the row 16 after it.
 
+use std::sync::LazyLock;
+
 use super::{floats, greater, with_wide_vectors};
 use crate::aligned::Aligned;
 
@@ -71,7 +73,8 @@ pub(crate) enum LookupKernel {
 
 impl LookupKernel {
     pub(crate) fn detect() -> Self {
-        Self::available()[0]
+        static PREFERRED: LazyLock<LookupKernel> = LazyLock::new(|| LookupKernel::available()[0]);
+        *PREFERRED
     }
 
     /// The kernels that this processor can run, the preferred one first.

@@ -8,9 +8,12 @@ use std::{
 use holdfast_types::Metric;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
-use super::*;
+use super::{
+    super::sign_blocks::{PERIOD_SCANS, REPLACING_SCANS_MIN},
+    *,
+};
 use crate::{
-    BitSet, Cancel, DistanceRange, HnswParams, MemorySource, QueryVector, SearchMethod,
+    AllowedRows, Cancel, DistanceRange, HnswParams, MemorySource, QueryVector, SearchMethod,
     SparePriority, VectorData, build_hnsw, flat_search, kernel::with_distance, rows::float_query,
 };
 
@@ -142,6 +145,104 @@ fn uneven_rows_and_dimensions_lose_no_hit() {
     }
 }
 
+#[test]
+fn stored_blocks_follow_the_rows_that_scans_ask_for() {
+    let rows = Rows::new(256, Metric::L2, |_, _, x| x);
+    rows.index.derive_sign_codes(&rows.cancel).unwrap();
+    let table = rows.index.signs.get().unwrap().table().unwrap();
+    let stored = || table.blocks.stored().map(|it| it.rows.clone());
+    let numbers = Vec::from_iter(0..COUNT);
+    let sevenths = |parts: std::ops::Range<usize>| {
+        BitSet::from_values(&numbers, |row| parts.contains(&(row % 7)))
+    };
+    let ask = |sets: &[&BitSet], scans: usize| {
+        for allowed in sets.iter().cycle().take(scans) {
+            let blocks = table
+                .blocks
+                .for_scan(table, allowed, allowed.count(), &rows.cancel);
+            let has_all = |it: &[u32]| {
+                allowed
+                    .ones()
+                    .all(|row| it.binary_search(&(row as u32)).is_ok())
+            };
+            assert!(blocks.is_none_or(|it| has_all(&it.rows)));
+        }
+    };
+
+    // Selective filters that change with each scan gain nothing from a copy.
+    let changing = Vec::from_iter((0..7).map(|part| sevenths(part..part + 1)));
+    ask(&Vec::from_iter(&changing), PERIOD_SCANS);
+    assert_eq!(stored(), None);
+
+    let live = sevenths(0..5);
+    ask(&[&live], 4);
+    assert_eq!(stored(), Some(live.positions()));
+
+    // A filter does not displace the rows that other scans need.
+    let fewer = sevenths(0..3);
+    ask(&[&live, &fewer, &fewer], PERIOD_SCANS);
+    ask(&[&fewer], REPLACING_SCANS_MIN - 1);
+    assert_eq!(stored(), Some(live.positions()));
+    ask(&[&fewer], 1);
+    assert_eq!(stored(), Some(fewer.positions()));
+
+    // A short scan does not make the copy that long ones need.
+    let most = sevenths(0..6);
+    ask(&[&most], REPLACING_SCANS_MIN - 1);
+    ask(&[&changing[0]], 1);
+    assert_eq!(stored(), Some(fewer.positions()));
+    ask(&[&most], 1);
+    assert_eq!(stored(), Some(most.positions()));
+}
+
+#[test]
+fn a_scan_finds_the_same_in_any_blocks_also_if_vectors_are_null() {
+    let dim = 256;
+    let metric = Metric::L2;
+    let Rows { values, cancel, .. } = &Rows::new(dim, metric, |_, _, x| x);
+    let (data, queries) = values.split_at(COUNT * dim);
+    let data = &VectorData::F32 { dim, data };
+    let query = &QueryVector::F32(queries[..dim].to_vec());
+    // Only the even rows of the segment have a vector.
+    let segment_rows = Vec::from_iter((0..COUNT as u32).map(|row| 2 * row));
+    let built = build_hnsw(
+        data,
+        Some(&segment_rows),
+        metric,
+        HnswParams::nearest(4, 8),
+        cancel,
+    );
+    let index = HnswIndex::open(built.unwrap().into()).unwrap();
+    index.derive_sign_codes(cancel).unwrap();
+    let blocks = &index.signs.get().unwrap().table().unwrap().blocks;
+    let within = &DistanceRange::ALL;
+    let search = |allow| {
+        index
+            .search(data, query, 10, 400, allow, within, cancel)
+            .unwrap()
+    };
+
+    let passes = |row: u32| row % 7 < 3;
+    let allowed = BitSet::from_values(&Vec::from_iter(0..2 * COUNT as u32), passes);
+    let allowed_vectors = BitSet::from_values(&segment_rows, passes);
+    let allow = AllowedRows::Bits(&allowed_vectors);
+    let mut exact = flat_search(data, query, metric, allow, 10, within, cancel).unwrap();
+    for hit in &mut exact {
+        hit.row *= 2;
+    }
+
+    let mut stored_rows = Vec::new();
+    for unfiltered_scans in [0, 4].into_iter().chain([0; 2 * PERIOD_SCANS]) {
+        for _ in 0..unfiltered_scans {
+            search(AllowedRows::All);
+        }
+        stored_rows.push(blocks.stored().map_or(0, |it| it.rows.len()));
+        assert_eq!(search(AllowedRows::Bits(&allowed)), exact);
+    }
+    stored_rows.dedup();
+    assert_eq!(stored_rows, [0, COUNT, allowed_vectors.count()]);
+}
+
 /// A test budget of spare bytes, which are never given back.
 #[derive(Debug, Default)]
 struct Spare(Mutex<u64>);
@@ -191,6 +292,6 @@ fn a_scan_counts_as_cheap_only_once_its_codes_are_derived() {
     let rows = Rows::new(256, Metric::L2, |_, _, x| x);
     assert_eq!(rows.index.search_cost(COUNT / 2, COUNT, 10), COUNT);
     assert_eq!(rows.index.search_cost(50, COUNT, 10), 50);
-    rows.check();
+    rows.scan(AllowedRows::All, None);
     assert!(rows.index.search_cost(COUNT / 2, COUNT, 10) < COUNT / 2);
 }
