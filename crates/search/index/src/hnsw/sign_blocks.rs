@@ -1,6 +1,6 @@
 //! A copy of some rows' [1-bit codes](super::sign_codes) in blocks of 32, which a scan reads in order.
 //!
-//! Such a scan is bound by memory bandwidth, so the copy holds only the rows that recent scans have
+//! Such a scan pays for every row of the copy, so that holds only the rows that recent scans have
 //! asked for. It leaves out deleted and expired rows, and those that a constant filter refuses. A scan
 //! gives the same result with any copy, or with none.
 
@@ -79,15 +79,15 @@ impl BlockCache {
             .is_some_and(|it| rows <= it.rows.len() && it.saves_time_for(rows))
     }
 
-    /// Returns blocks that contain all `count` rows of `allowed`, if reading those is faster than
+    /// Returns blocks that contain all rows of `allowed`, if reading those is faster than
     /// gathering. May make a new copy for later scans, which takes as long as several scans.
     pub(super) fn for_scan(
         &self,
         table: &Table,
         allowed: &BitSet,
-        count: usize,
         cancel: &Cancel,
     ) -> Option<Arc<StoredBlocks>> {
+        let count = allowed.count();
         if count < allowed.len() / SHARE_MIN_DIVISOR {
             return None;
         }

@@ -135,7 +135,7 @@ pub(super) fn possible_hits(
         return Ok(None);
     };
     let allowed = &*search.allowed_data_rows();
-    let stored = table.blocks.for_scan(table, allowed, count, search.cancel);
+    let stored = table.blocks.for_scan(table, allowed, search.cancel);
     let rows = match &stored {
         Some(stored) => &stored.rows,
         None => &allowed.positions(),

@@ -157,9 +157,7 @@ fn stored_blocks_follow_the_rows_that_scans_ask_for() {
     };
     let ask = |sets: &[&BitSet], scans: usize| {
         for allowed in sets.iter().cycle().take(scans) {
-            let blocks = table
-                .blocks
-                .for_scan(table, allowed, allowed.count(), &rows.cancel);
+            let blocks = table.blocks.for_scan(table, allowed, &rows.cancel);
             let has_all = |it: &[u32]| {
                 allowed
                     .ones()
