@@ -127,6 +127,17 @@ def test_autoindex_gives_lists_to_the_segments_that_do_not_fit(start_server):
     wait_until("all graphs fit", lambda: methods(client) == ["graph"] * 2, TIMEOUT)
 
 
+def test_a_full_segment_gets_the_fast_layout_right_after_its_merge(start_server):
+    settings = {"SCHEDULING_INTERVAL": "1h", "SEGMENT_BYTES": "8000000"}
+    server = start_server(env={f"HOLDFAST_COORDINATOR__{key}": value for key, value in settings.items()})
+    client = create(server, "AUTOINDEX")
+    for part in range(4):
+        bulk.insert(client, "c", 13_000 * part, VECTORS[:13_000] * (1 + part))
+        client.flush("c")
+    wait_until("the segments are merged", lambda: served(client) == [(52_000, "v")], TIMEOUT)
+    wait_until("the layout is fast", lambda: "layout fast" in client.describe_index("c", "v")["served_by"], TIMEOUT)
+
+
 def test_replaced_rows_are_not_copied_and_reads_of_the_past_still_see_them(start_server, tmp_path):
     server = start_server()
     client, rows = create(server, "HNSW", **QUICK), 6_000

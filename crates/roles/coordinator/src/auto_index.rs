@@ -3,7 +3,11 @@
 //! Nothing is stored but the files themselves. A new coordinator learns what the collections need
 //! from its first pass over them, before any rebuild is due.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use holdfast_index::{HnswLayout, HnswParams, IvfParams, build_bytes};
 use holdfast_meta::{CollectionMeta, IndexKind, SegmentIndex};
@@ -17,7 +21,8 @@ use crate::{CoordinatorService, index_jobs};
 mod plan;
 
 /// A file is rebuilt when another kind has been chosen for it for this many scheduling periods. By
-/// then, short-lived segments are merged.
+/// then, short-lived segments are merged. A full segment is not short-lived, so it gets the fast layout
+/// without this delay.
 const REBUILD_PERIODS: u32 = 6;
 /// The memory of a query-node that has left counts for this many periods, because it may be restarting.
 const RESTART_PERIODS: u32 = 60;
@@ -75,6 +80,8 @@ impl CoordinatorService {
     ) {
         let (choices, reason) = self.choose(meta, manifests);
         let collections = &mut self.auto_index.lock().collections;
+        // During the first pass, what the other collections need may still be unknown.
+        let is_first_pass = !collections.contains_key(&meta.id);
         let before = collections
             .remove(&meta.id)
             .map(|it| it.outdated)
@@ -87,6 +94,9 @@ impl CoordinatorService {
             .options
             .scheduling_interval
             .saturating_mul(REBUILD_PERIODS);
+        let segments = manifests.iter().flat_map(|m| &m.segments);
+        let full = segments.filter(|it| it.bytes >= self.options.segment_bytes / 2);
+        let full: HashSet<SegmentId> = full.map(|it| it.id).collect();
         let mut first = HashMap::new();
         let mut outdated = HashMap::new();
         for Choice { job, file, tier } in choices {
@@ -96,7 +106,9 @@ impl CoordinatorService {
             } else if file.has != Some(tier) && meta.load.is_some() {
                 let since = before.get(&key).copied().unwrap_or(now);
                 outdated.insert(key, since);
-                if now.saturating_sub(since) >= delay {
+                let skips_delay =
+                    tier == Tier::Fast && full.contains(&job.segment) && !is_first_pass;
+                if skips_delay || now.saturating_sub(since) >= delay {
                     let kind = Some(tier.kind().encode());
                     jobs.push(IndexJob { kind, ..job });
                 }
