@@ -1,4 +1,4 @@
-"""What a search costs with many kinds of filters, on fields that have no index."""
+"""What many kinds of filters, orders and aggregates cost, on fields that have no index."""
 
 from __future__ import annotations
 
@@ -25,6 +25,14 @@ USERS, GROUPS, PASSAGE_WORDS, FILE_PASSAGES = 200, 500, 50, 20
 Row = dict[str, Any]
 #: Returns the filter of a numbered call, and the same condition in Python.
 Kind = Callable[[int], tuple[str, Callable[[Row], object]]]
+
+SUMMARIES: dict[str, dict[str, Any]] = {
+    "the ten highest prices": {"order_by_fields": ["price:desc"], "limit": 10},
+    "those of one user": {"filter": 'user == "u7"', "order_by_fields": ["price:desc"], "limit": 10},
+    "ten rows by a field with three values": {"order_by_fields": ["language"], "limit": 10},
+    "the number of rows of each user": {"group_by_fields": ["user"], "output_fields": ["user", "count(*)"]},
+    "the mean price of each language": {"group_by_fields": ["language"], "output_fields": ["language", "avg(price)"]},
+}
 
 
 def _uuid(key: int) -> str:
@@ -121,21 +129,30 @@ def _measure(
     return statistics.median(ratios[1:]), seconds, hits
 
 
+def _words() -> list[str]:
+    """The words of the manual. Their letters are as frequent as in other English texts."""
+    pages = sorted((Path(__file__).resolve().parents[2] / "docs").rglob("*.md"))
+    return [word for page in pages for word in re.findall(r"[A-Za-z]+", page.read_text())]
+
+
+def _load(container: Container, rows: list[Row], vectors: np.ndarray, is_declared: bool) -> MilvusClient:
+    client = MilvusClient(container.uri)
+    _create(client, vectors.shape[1], is_declared)
+    for first in range(0, len(rows), 1_000):
+        client.insert(NAME, [row | {"v": vectors[row["id"]]} for row in rows[first : first + 1_000]])
+    flush(container, client)
+    return client
+
+
 @case
 def filter_kinds(setup: Setup) -> Iterator[Finding]:
     """A search of 200,000 rows with patterns, arithmetic and lists in its filter, over one without a filter"""
     vectors, queries = _vectors(setup, setup.rows or setup.size(20_000, 200_000))
-    # Passages are random words of the manual, so their letters and words are as frequent as in English.
-    pages = sorted((Path(__file__).resolve().parents[2] / "docs").rglob("*.md"))
-    words = [word for page in pages for word in re.findall(r"[A-Za-z]+", page.read_text())]
+    words = _words()
     rows = _rows(len(vectors), words)
     for fields in ("dynamic", "declared"):
         with setup.container(AMPLE) as container:
-            client = MilvusClient(container.uri)
-            _create(client, vectors.shape[1], fields == "declared")
-            for first in range(0, len(rows), 1_000):
-                client.insert(NAME, [row | {"v": vectors[row["id"]]} for row in rows[first : first + 1_000]])
-            flush(container, client)
+            client = _load(container, rows, vectors, fields == "declared")
             recalls = []
             for name, kind in _kinds(words).items():
                 ratio, seconds, hits = _measure(container, client, queries, kind)
@@ -153,3 +170,22 @@ def filter_kinds(setup: Setup) -> Iterator[Finding]:
             yield target(f"{fields}: no filter, grouped by a field with {len(hits[-1])} values", ratio, 2, "times")
             lowest = min(recalls)
             yield Finding(f"{fields}: lowest recall", f"{lowest:.2f}", f"at least {RECALL_MIN}", lowest >= RECALL_MIN)
+
+
+@case
+def orders_and_groups(setup: Setup) -> Iterator[Finding]:
+    """The CPU time of queries that sort or group 200,000 rows by fields without an index"""
+    vectors = _vectors(setup, setup.rows or setup.size(20_000, 200_000))[0]
+    rows = _rows(len(vectors), _words())
+    for fields in ("dynamic", "declared"):
+        with setup.container(AMPLE) as container:
+            client = _load(container, rows, vectors, fields == "declared")
+            for name, query in SUMMARIES.items():
+                seconds = []
+                for _ in range(ROUNDS):
+                    began = container.cpu_seconds()
+                    for _ in range(CALLS):
+                        client.query(NAME, **({"output_fields": ["id"]} | query))
+                    seconds.append(container.cpu_seconds() - began)
+                ms = statistics.median(seconds[1:]) / CALLS * 1e3
+                yield Finding(f"{fields}: {name} ({seconds[0]:.2f} s for the first {CALLS} calls)", f"{ms:.2f} ms")

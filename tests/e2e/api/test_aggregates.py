@@ -31,9 +31,9 @@ FILTERS = ["id >= 0", "n > 0", "word is not null and id < 300", "id in [3, 5, 8,
 ORIGIN = [[0, 0]]
 AGGREGATES = [
     "count(*)",
-    *(f"count({field})" for field in ["id", *TYPES]),
-    *(f"{function}({field})" for function in ("sum", "avg") for field in ("small", "n", "f", "d")),
-    *(f"{function}({field})" for function in ("min", "max") for field in TYPES if field != "flag"),
+    *(f"count({field})" for field in ["id", *TYPES, "age"]),
+    *(f"{function}({field})" for function in ("sum", "avg") for field in ("small", "n", "f", "d", "age")),
+    *(f"{function}({field})" for function in ("min", "max") for field in [*TYPES, "age"] if field != "flag"),
 ]
 
 
@@ -132,7 +132,7 @@ def search(client, table, **options):
 def test_ordered_queries_agree_with_sqlite(client, table):
     rng = random.Random(1)
     for _ in range(40):
-        items, order = random_order(rng, rng.sample(sorted(TYPES), rng.randint(1, 3)))
+        items, order = random_order(rng, rng.sample([*TYPES, "age"], rng.randint(1, 3)))
         condition, limit, offset = rng.choice(FILTERS), rng.choice([1, 7, 150]), rng.choice([0, 0, 3, 500])
         found = client.query(table.name, condition, ["d"], order_by_fields=items, limit=limit, offset=offset)
         sql = f"select id, d from t where {condition} order by {', '.join(order)}, id limit {limit} offset {offset}"
@@ -142,7 +142,7 @@ def test_ordered_queries_agree_with_sqlite(client, table):
 def test_aggregates_agree_with_sqlite(client, table):
     rng = random.Random(2)
     for _ in range(50):
-        keys = rng.sample(["small", "n", "word", "at"], rng.choice([0, 1, 1, 2, 3]))
+        keys = rng.sample(["small", "n", "word", "at", "age"], rng.choice([0, 1, 1, 2, 3]))
         condition, columns = rng.choice(FILTERS), keys + rng.sample(AGGREGATES, rng.randint(1, 5))
         sql, options = f"select {', '.join(columns)} from t where {condition}", {}
         if keys:
@@ -152,6 +152,36 @@ def test_aggregates_agree_with_sqlite(client, table):
             sql += f" group by {', '.join(keys)} order by {order} limit {options['limit']} offset {options['offset']}"
         found = client.query(table.name, condition, columns, group_by_fields=keys, **options)
         assert [tuple(row[column] for column in columns) for row in found] == table.sql(sql), sql
+
+
+def test_json_values_of_all_types_are_sorted_grouped_and_aggregated(client, name):
+    client.create_collection(name, 2, consistency_level="Strong")
+    ascending = ["1", 'a "b"', -2.5, 1, 2**53, 2**53 + 1, [1], False, True, {"a": 1, "b": 2}, None]
+    # Each value is equal to the one at its position above.
+    equal = [*ascending[:3], 1.0, *ascending[4:9], {"b": 2, "a": 1}, None]
+    path, count = 'about["x, y"]', len(ascending)
+    rows = [{"id": key, "vector": [1, key], "about": {"x, y": x}} for key, x in enumerate((ascending + equal) * 10)]
+    client.insert(name, rows[: 10 * count])
+    client.flush(name)
+    client.insert(name, rows[10 * count :])
+    for offset in range(0, len(rows), 50):
+        page = client.query(name, "", ["id"], order_by_fields=[path], limit=50, offset=offset)
+        assert ids(page) == sorted(ids(rows), key=lambda key: key % count)[offset : offset + 50]
+    groups = client.query(name, "", [path, "count(*)"], group_by_fields=[path])
+    assert json.dumps([[group[path], group["count(*)"]] for group in groups]) == json.dumps(
+        [[x, 20] for x in ascending]
+    )
+
+    def aggregate(function, condition=""):
+        [row] = client.query(name, condition, [f"{function}({path})"])
+        return row[f"{function}({path})"]
+
+    assert [aggregate(function) for function in ("min", "max", "count")] == ["1", ascending[-2], 200]
+    assert aggregate("sum", f"{path} > 0") == 20 * (2**54 + 2)
+    assert aggregate("sum", f"{path} < 2") == -30
+    assert aggregate("avg", f"{path} < 2") == -0.75
+    assert aggregate("sum", f"({path} >= 0 or {path} < 0)") == pytest.approx(20 * 2**54)
+    assert aggregate("sum", "id < 0") is None
 
 
 def test_groups_are_ordered_by_their_aggregates(client, simple):
@@ -298,7 +328,9 @@ def test_buckets_describe_the_nearest_rows_of_the_nearest_groups(client, table):
     [
         ({"order_by_fields": ["n"]}, "requires explicit limit"),
         ({"order_by_fields": ["j"], "limit": 1}, "type JSON which is not sortable"),
-        ({"order_by_fields": ["age"], "limit": 1}, "does not exist"),
+        ({"order_by_fields": ["n[0]"], "limit": 1}, "not a JSON type"),
+        ({"output_fields": ['avg(j["k"])']}, "a value is not a number"),
+        ({"output_fields": ["count(*)"], "group_by_fields": [f"k{n}" for n in range(257)]}, "at most 256"),
         ({"output_fields": ["sum(word)"]}, "sum does not support data type VarChar"),
         ({"output_fields": ["median(n)"]}, "count, sum, min, max and avg"),
         ({"output_fields": ["max(*)"]}, r"only count\(\*\)"),
@@ -340,7 +372,12 @@ def test_rest_has_all_of_it(rest, table):
     found = call("query", groupByFields=["small"], outputFields=["small", "count(*)", "max(d)"])
     expect = table.sql("select small, count(*), max(d) from t group by small order by small nulls last")
     assert [(row["small"], row["count(*)"], row["max(d)"]) for row in found] == expect
+    found = call("query", groupByFields=["age"], outputFields=["age", "sum(age)"])
+    expect = table.sql("select age, sum(age) from t group by age order by age nulls last")
+    assert [(row["age"], row["sum(age)"]) for row in found] == expect
     near = {"data": ORIGIN, "annsField": "v", "limit": 3}
+    [best, *_] = call("search", outputFields=["j"], searchParams={"params": {"explain": True}}, **near)
+    assert isinstance(best["j"], str) and isinstance(best["$explain"], str), "other JSON is text"
     assert ids(call("search", orderByFields=["id:desc"], **near)) == sorted(ids(table.rows[:3]), reverse=True)
     groups = table.groups(lambda row: row["small"], 3, 2)
     found = call("hybrid_search", search=[near], groupingField="small", rankGroupScorer="avg")

@@ -77,6 +77,8 @@ def _answers(client):
         "count": list(client.query("c", filter="n >= 5", output_fields=["count(*)"])),
         "order": list(client.query("c", "tag != 1", ["text"], order_by_fields=["n:desc", "text"], limit=20)),
         "aggregates": list(client.query("c", "", ["n", "count(n)", "sum(id)", "max(text)"], group_by_fields=["n"])),
+        "order by a key": list(client.query("c", "", ["id"], order_by_fields=["tag:desc"], limit=20)),
+        "groups of a key": list(client.query("c", "", ["tag", "count(*)", "sum(tag)"], group_by_fields=["tag"])),
         "get": list(client.get("c", [1, 3, 50, ROWS - 1], output_fields=["*"])),
         "query iterator": pages(client.query_iterator("c", batch_size=300, filter="tag == 2", output_fields=["text"])),
     }

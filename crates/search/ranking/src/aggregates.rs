@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use holdfast_proto::{field_data, kv::Params, milvus::schema::FieldData};
 use holdfast_segment::{
-    Accumulator, Aggregate, AggregateFunction, AggregateSpec, Cell, Direction, Groups, PartialGroup,
+    Accumulator, Aggregate, AggregateFunction, AggregateSpec, Cell, Direction, Groups, Input,
+    PartialGroup,
 };
 use holdfast_types::{
     Category, CollectionSchema, DataType, Failure, FieldId, FieldSchema, TimeFormat,
@@ -13,8 +14,8 @@ use holdfast_types::{
 };
 
 use crate::{
-    cells, groups,
-    order_by::{ORDER_BY, check_not_struct, is_sortable, items_of_query, type_name},
+    cells,
+    order_by::{ORDER_BY, check_not_struct, is_sortable, items_of_query, split, type_name},
 };
 
 /// The query parameter that lists the fields to group by.
@@ -59,7 +60,13 @@ pub(crate) fn finish(
     function: AggregateFunction,
     (name, result): (&str, &DataType),
 ) -> Result<Cell, Failure> {
-    let value = accumulator.finish(function, result.is_floating());
+    if accumulator.has_non_number {
+        let path = call(name).map_or(name, |(_, path)| path);
+        return Err(Failure::invalid(format!(
+            "{name}: a value is not a number: to leave such rows out, filter by ({path} >= 0 or {path} < 0)"
+        )));
+    }
+    let value = accumulator.finish(function, result);
     value.ok_or_else(|| {
         Failure::invalid(format!(
             "{name}: overflow: the sum is out of the range of {result}: aggregate fewer rows at a time"
@@ -89,7 +96,7 @@ impl Aggregation {
         output_fields: &[String],
         times: &TimeFormat,
     ) -> Result<Option<Self>, Failure> {
-        let keys = group_fields(schema, params)?;
+        let keys = group_keys(schema, params)?;
         if keys.is_empty() && !output_fields.iter().any(|name| call(name).is_some()) {
             return Ok(None);
         }
@@ -102,7 +109,7 @@ impl Aggregation {
         if !keys.is_empty() && params.boolean("iterator")? == Some(true) {
             return Err(params.invalid("iterator", "iterators don't go with group_by_fields"));
         }
-        let mut values: Vec<FieldSchema> = keys.iter().copied().cloned().collect();
+        let mut values: Vec<FieldSchema> = keys.iter().map(|key| key.column.clone()).collect();
         let mut aggregates = Vec::new();
         let mut place_of = |name: &str| -> Result<usize, String> {
             if let Some(at) = values.iter().position(|value| value.name == name) {
@@ -131,7 +138,7 @@ impl Aggregation {
                 "limit: count entities with pagination is not allowed",
             ));
         }
-        let group_by = keys.iter().map(|key| key.id).collect();
+        let group_by = keys.into_iter().map(|key| key.input).collect();
         Ok(Some(Self {
             spec: Arc::new(AggregateSpec {
                 group_by,
@@ -200,7 +207,7 @@ impl Aggregation {
 
     fn values_of(&self, group: &PartialGroup) -> Result<Group, Failure> {
         let mut values = Vec::with_capacity(self.values.len());
-        values.extend(group.key.iter().map(groups::cell));
+        values.extend(group.key.iter().map(Cell::of_group));
         for (accumulator, aggregate) in group.accumulators.iter().zip(&self.spec.aggregates) {
             let field = &self.values[values.len()];
             values.push(finish(
@@ -222,6 +229,13 @@ impl Aggregation {
         }
         Ok(columns)
     }
+}
+
+/// A field or path that a query groups by.
+struct GroupKey {
+    input: Input,
+    /// The name and the type of the key's column in the answer.
+    column: FieldSchema,
 }
 
 /// The values of a group.
@@ -248,7 +262,7 @@ pub fn is_aggregate(schema: &CollectionSchema, name: &str) -> bool {
 fn aggregate(
     schema: &CollectionSchema,
     name: &str,
-    keys: &[&FieldSchema],
+    keys: &[GroupKey],
 ) -> Result<(Aggregate, DataType), String> {
     let Some((called, argument)) = call(name) else {
         return Err(not_an_aggregate(schema, name, keys));
@@ -261,14 +275,27 @@ fn aggregate(
     check_not_struct(schema, argument, "aggregated").map_err(|problem| {
         format!("{problem}, or count its elements with count(*) and an element_filter")
     })?;
-    let (field, data_type) = match schema.field(argument) {
+    let (input, data_type) = match schema.field(argument) {
         // Without nulls there are as many values as rows, and none has to be read.
         Some(field) if is_count && !field.nullable => (None, DataType::Int64),
-        Some(field) => (Some(field.id), result_type(function, &field.data_type)?),
+        Some(field) => (
+            Some(Input::Field(field.id)),
+            result_type(function, &field.data_type)?,
+        ),
         None if argument != "*" => {
-            return Err(format!(
-                "target field {argument} for aggregation:{called} does not exist"
-            ));
+            let path = json_path(schema, argument).map_err(|problem| {
+                format!(
+                    "target field {argument} for aggregation:{called} does not exist: {problem}"
+                )
+            })?;
+            let data_type = match function {
+                AggregateFunction::Count => DataType::Int64,
+                AggregateFunction::Avg => DataType::Double,
+                AggregateFunction::Sum | AggregateFunction::Min | AggregateFunction::Max => {
+                    DataType::Json
+                }
+            };
+            (Some(path), data_type)
         }
         None if is_count => (None, DataType::Int64),
         None => {
@@ -277,10 +304,19 @@ fn aggregate(
             ));
         }
     };
-    Ok((Aggregate { function, field }, data_type))
+    Ok((Aggregate { function, input }, data_type))
 }
 
-fn not_an_aggregate(schema: &CollectionSchema, name: &str, keys: &[&FieldSchema]) -> String {
+/// The JSON path or dynamic key with this name.
+fn json_path(schema: &CollectionSchema, name: &str) -> Result<Input, String> {
+    let access = holdfast_expr::parse_json_path(name, schema).map_err(|error| error.message)?;
+    if access.data_type != DataType::Json || access.path.is_empty() {
+        return Err("name a field, a dynamic key, or a path into a JSON field".to_owned());
+    }
+    Ok(Input::JsonPath(access))
+}
+
+fn not_an_aggregate(schema: &CollectionSchema, name: &str, keys: &[GroupKey]) -> String {
     let is_known = schema.field(name).is_some() || schema.struct_named(name).is_some();
     if name != "*" && !is_known && schema.dynamic().is_none() {
         return format!("field {name} not exist");
@@ -297,53 +333,61 @@ fn not_an_aggregate(schema: &CollectionSchema, name: &str, keys: &[&FieldSchema]
     }
 }
 
-fn listed(fields: &[&FieldSchema]) -> String {
-    let names: Vec<&str> = fields.iter().map(|field| field.name.as_str()).collect();
+fn listed(keys: &[GroupKey]) -> String {
+    let names: Vec<&str> = keys.iter().map(|key| key.column.name.as_str()).collect();
     format!("[{}]", names.join(" "))
 }
 
-/// The fields of `group_by_fields`, each once.
-fn group_fields<'s>(
-    schema: &'s CollectionSchema,
-    params: &Params,
-) -> Result<Vec<&'s FieldSchema>, Failure> {
-    let names = params.text(GROUP_BY).unwrap_or("").split(',');
-    let mut fields: Vec<&FieldSchema> = Vec::new();
-    for name in names.map(str::trim).filter(|name| !name.is_empty()) {
-        check_not_struct(schema, name, "grouped by")
-            .map_err(|problem| params.invalid(GROUP_BY, problem))?;
-        let Some(field) = schema.field(name) else {
-            return Err(params.invalid(GROUP_BY, format_args!("field {name} not exist")));
-        };
-        let is_groupable = match field.data_type.category() {
-            Category::Bool | Category::Integer | Category::Timestamp => true,
-            Category::Text => field.data_type == DataType::VarChar,
-            Category::Floating
-            | Category::Json
-            | Category::Geometry
-            | Category::Array
-            | Category::Vector => false,
-        };
-        if !is_groupable {
-            return Err(params.invalid(
-                GROUP_BY,
-                format_args!(
-                    "group by field {name} has unsupported data type {}: group by booleans, integers, VarChar or Timestamptz",
-                    type_name(&field.data_type)
-                ),
-            ));
+/// The items of `group_by_fields`, each once.
+fn group_keys(schema: &CollectionSchema, params: &Params) -> Result<Vec<GroupKey>, Failure> {
+    let mut keys: Vec<GroupKey> = Vec::new();
+    for name in split(params.text(GROUP_BY).unwrap_or(""), ',') {
+        if name.is_empty() || keys.iter().any(|key| key.column.name == name) {
+            continue;
         }
-        if !fields.iter().any(|known| known.id == field.id) {
-            fields.push(field);
+        if keys.len() == MAX_FIELDS {
+            let problem = format_args!("at most {MAX_FIELDS} fields are allowed");
+            return Err(params.invalid(GROUP_BY, problem));
         }
+        keys.push(group_key(schema, name).map_err(|problem| params.invalid(GROUP_BY, problem))?);
     }
-    Ok(fields)
+    Ok(keys)
+}
+
+fn group_key(schema: &CollectionSchema, name: &str) -> Result<GroupKey, String> {
+    check_not_struct(schema, name, "grouped by")?;
+    let Some(field) = schema.field(name) else {
+        let path = json_path(schema, name);
+        return Ok(GroupKey {
+            input: path.map_err(|problem| format!("field {name} not exist: {problem}"))?,
+            column: FieldSchema::plain(FieldId(0), name, DataType::Json),
+        });
+    };
+    let is_groupable = match field.data_type.category() {
+        Category::Bool | Category::Integer | Category::Timestamp => true,
+        Category::Text => field.data_type == DataType::VarChar,
+        Category::Floating
+        | Category::Json
+        | Category::Geometry
+        | Category::Array
+        | Category::Vector => false,
+    };
+    if !is_groupable {
+        return Err(format!(
+            "group by field {name} has unsupported data type {}: group by booleans, integers, VarChar, Timestamptz or a JSON path",
+            type_name(&field.data_type)
+        ));
+    }
+    Ok(GroupKey {
+        input: Input::Field(field.id),
+        column: field.clone(),
+    })
 }
 
 /// Builds the sort order of the groups. `place_of` returns the index of a field or aggregate among
 /// a group's values.
 fn order(
-    keys: &[&FieldSchema],
+    keys: &[GroupKey],
     params: &Params,
     mut place_of: impl FnMut(&str) -> Result<usize, String>,
 ) -> Result<Vec<(usize, Direction)>, Failure> {

@@ -12,7 +12,7 @@ use arrow_array::RecordBatch;
 use holdfast_segment::{Accumulator, AggregateFunction, Cell, Direction, GroupValue, Hit};
 use holdfast_types::{DataType, Failure, FieldSchema, Metric};
 
-use crate::{aggregates, cells, groups, order_by::is_sortable};
+use crate::{aggregates, cells, order_by::is_sortable};
 
 /// A checked `search_aggregation`.
 #[derive(Debug, Default)]
@@ -186,7 +186,7 @@ fn buckets(levels: &[Level], rows: &[&Row]) -> Result<Vec<Bucket>, Failure> {
     for (key, rows) in members {
         let metrics = level.metrics.iter().map(|metric| metric.of(&rows));
         let bucket = Bucket {
-            key: key.iter().map(groups::cell).collect(),
+            key: key.iter().map(Cell::of_group).collect(),
             count: Cell::Int(rows.len() as i64),
             metrics: metrics.collect::<Result<_, _>>()?,
             top_hits: Vec::new(),

@@ -8,6 +8,7 @@ use arrow_array::{
 };
 use holdfast_segment::Cell;
 use holdfast_types::{DataType, Failure, FieldId, columns};
+use serde_json::Value as Json;
 
 /// The column of a field that was asked for.
 pub fn column(batch: &RecordBatch, field: FieldId) -> Result<&dyn Array, Failure> {
@@ -16,15 +17,15 @@ pub fn column(batch: &RecordBatch, field: FieldId) -> Result<&dyn Array, Failure
     Ok(&**column)
 }
 
-/// Builds an Arrow column of the scalar type `data_type` from `cells`.
+/// Builds an Arrow column of a scalar type or of JSON from `cells`.
 pub(crate) fn to_column(cells: &[Cell], data_type: &DataType) -> Result<ArrayRef, Failure> {
     let ints = cells.iter().map(|cell| match cell {
         Cell::Int(int) => Some(*int),
-        Cell::Null | Cell::Float(_) | Cell::Text(_) => None,
+        Cell::Null | Cell::Float(_) | Cell::Text(_) | Cell::Json(_) => None,
     });
     let floats = cells.iter().map(Cell::number);
     let texts = cells.iter().map(|cell| match cell {
-        Cell::Text(text) => Some(&**text),
+        Cell::Text(text) | Cell::Json(text) => Some(&**text),
         Cell::Null | Cell::Int(_) | Cell::Float(_) => None,
     });
     // The values were read from columns of this type, so they fit.
@@ -37,9 +38,20 @@ pub(crate) fn to_column(cells: &[Cell], data_type: &DataType) -> Result<ArrayRef
         DataType::Float => Arc::new(Float32Array::from_iter(floats.map(|f| Some(f? as f32)))),
         DataType::Double => Arc::new(Float64Array::from_iter(floats)),
         DataType::VarChar | DataType::Text => Arc::new(StringArray::from_iter(texts)),
-        DataType::Json | DataType::Geometry | DataType::Array(_) | DataType::Vector(_) => {
+        DataType::Json => Arc::new(StringArray::from_iter(cells.iter().map(json_text))),
+        DataType::Geometry | DataType::Array(_) | DataType::Vector(_) => {
             return Err(Failure::internal(format!("single values of {data_type}")));
         }
     };
     Ok(column)
+}
+
+fn json_text(cell: &Cell) -> Option<String> {
+    Some(match cell {
+        Cell::Null => return None,
+        Cell::Int(int) => int.to_string(),
+        Cell::Float(float) => Json::from(*float).to_string(),
+        Cell::Text(text) => Json::from(&**text).to_string(),
+        Cell::Json(text) => text.to_string(),
+    })
 }

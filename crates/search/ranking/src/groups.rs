@@ -146,7 +146,8 @@ impl Grouping {
             let value = |hit: &Hit| match hit.group.as_ref().and_then(|g| g.values().get(at)) {
                 Some(GroupValue::Int(int)) if data_type.is_text() => text(int),
                 Some(GroupValue::Bool(truth)) if data_type.is_text() => text(truth),
-                value => value.map_or(Cell::Null, cell),
+                Some(GroupValue::Json(json)) => text(json),
+                value => value.map_or(Cell::Null, Cell::of_group),
             };
             let values: Vec<Cell> = found.iter().flatten().map(value).collect();
             let field = FieldSchema {
@@ -163,16 +164,6 @@ impl Grouping {
 /// Splits a list of hits into its groups. Without grouping, each hit is its own group.
 pub fn each(hits: &[Hit]) -> impl Iterator<Item = &[Hit]> {
     hits.chunk_by(|a, b| a.group.is_some() && a.group == b.group)
-}
-
-/// The value of one field of a group.
-pub(crate) fn cell(value: &GroupValue) -> Cell {
-    match value {
-        GroupValue::Null | GroupValue::Tuple(_) => Cell::Null,
-        GroupValue::Bool(truth) => Cell::Int(i64::from(*truth)),
-        GroupValue::Int(int) => Cell::Int(*int),
-        GroupValue::Str(text) | GroupValue::Json(text) => Cell::Text(text.clone()),
-    }
 }
 
 fn text(value: &impl ToString) -> Cell {

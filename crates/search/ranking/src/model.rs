@@ -85,7 +85,7 @@ impl ModelRanker {
 /// The texts that a model reads. A missing one counts as empty.
 pub fn texts<'c>(cells: impl Iterator<Item = &'c Cell>) -> Vec<String> {
     let texts = cells.map(|cell| match cell {
-        Cell::Text(text) => text.to_string(),
+        Cell::Text(text) | Cell::Json(text) => text.to_string(),
         Cell::Null | Cell::Int(_) | Cell::Float(_) => String::new(),
     });
     texts.collect()

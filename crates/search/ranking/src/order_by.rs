@@ -6,7 +6,6 @@ use holdfast_expr::FieldAccess;
 use holdfast_proto::kv::Params;
 use holdfast_segment::{Cell, Direction, Hit, RowRef, json_at};
 use holdfast_types::{Category, CollectionSchema, DataType, Failure, FieldId};
-use serde_json::Value as Json;
 
 use crate::groups;
 
@@ -164,21 +163,20 @@ impl HitOrder {
     /// Sorts one query's hits, taking one row of `values` for each group.
     fn sorted(&self, hits: &[Hit], values: &mut impl Iterator<Item = Vec<Cell>>) -> Vec<Hit> {
         let mut groups: Vec<(&[Hit], Vec<Cell>)> = groups::each(hits).zip(values).collect();
-        let directions = self.keys.iter().flat_map(|(_, direction)| [*direction; 2]);
+        let directions = self.keys.iter().map(|(_, direction)| *direction);
         groups.sort_by(|(_, a), (_, b)| Direction::compare_rows(directions.clone(), a, b));
         let hits = groups.into_iter().flat_map(|(hits, _)| hits);
         hits.cloned().collect()
     }
 
-    /// Two values for each key: the rank of the value's type, which differs only within JSON, and the
-    /// value. `row` has the values of `fields`.
+    /// A row's value of each key. `row` has the values of `fields`.
     fn values(&self, fields: &[FieldId], row: &[Cell]) -> Vec<Cell> {
-        let values = self.keys.iter().flat_map(|(access, _)| {
+        let values = self.keys.iter().map(|(access, _)| {
             match &row[fields.partition_point(|field| *field < access.field)] {
                 Cell::Text(document) if access.data_type == DataType::Json => {
-                    json_values(json_at(document, &access.path))
+                    Cell::of_json(json_at(document, &access.path))
                 }
-                value => [Cell::Null, value.clone()],
+                value => value.clone(),
             }
         });
         values.collect()
@@ -191,23 +189,6 @@ pub fn best_rows(found: &[Vec<Hit>]) -> Vec<RowRef> {
     groups.map(|group| group[0].row).collect()
 }
 
-/// Returns the sort key of a JSON value: its type's rank, and the value. As in Milvus, types are
-/// ordered by the first character of their JSON text.
-fn json_values(value: Option<Json>) -> [Cell; 2] {
-    let (rank, value) = match value {
-        None | Some(Json::Null) => return [Cell::Null, Cell::Null],
-        Some(Json::String(text)) => (0, Cell::Text(text.into())),
-        Some(Json::Number(number)) => match number.as_i64() {
-            Some(int) => (1, Cell::Int(int)),
-            None => (1, Cell::Float(number.as_f64().unwrap_or(f64::INFINITY))),
-        },
-        Some(list @ Json::Array(_)) => (2, Cell::Text(list.to_string().into())),
-        Some(Json::Bool(truth)) => (3, Cell::Int(i64::from(truth))),
-        Some(object @ Json::Object(_)) => (4, Cell::Text(object.to_string().into())),
-    };
-    [Cell::Int(rank), value]
-}
-
 /// Refuses an array of structs where each row needs one value. `usage` completes "it can't be".
 pub fn check_not_struct(schema: &CollectionSchema, name: &str, usage: &str) -> Result<(), String> {
     match schema.struct_named(name) {
@@ -218,8 +199,8 @@ pub fn check_not_struct(schema: &CollectionSchema, name: &str, usage: &str) -> R
     }
 }
 
-/// The field, JSON path or dynamic key with this name.
-fn access(schema: &CollectionSchema, name: &str) -> Result<FieldAccess, String> {
+/// The field, JSON path or dynamic key with this name, if rows can be sorted by it.
+pub fn access(schema: &CollectionSchema, name: &str) -> Result<FieldAccess, String> {
     check_not_struct(schema, name, "sorted by")?;
     if let Some(field) = schema.field(name) {
         return if is_sortable(&field.data_type) {

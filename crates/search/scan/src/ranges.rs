@@ -13,7 +13,7 @@ use arrow_array::RecordBatch;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_index::{Cancel, FileBlock, MissingBlocks, RangedFile};
 use holdfast_runtime::CpuPool;
-use holdfast_segment::{CancelOnDrop, SealedSegment, SegmentError, merge_fetched};
+use holdfast_segment::{CancelOnDrop, Input, SealedSegment, SegmentError, merge_fetched};
 use holdfast_storage::{Block, PinnedBlocks, RangedObject};
 use holdfast_types::{Failure, FieldId, RowIdx};
 
@@ -169,15 +169,27 @@ pub(crate) async fn fetch(
     next: Vec<RowIdx>,
     fields: Vec<FieldId>,
 ) -> Result<RecordBatch, Failure> {
+    fetch_for(pool, segment, rows, next, fields, Vec::new()).await
+}
+
+/// Like [`fetch`], by [`SealedSegment::fetch_for`].
+pub(crate) async fn fetch_for(
+    pool: &CpuPool,
+    segment: Arc<SealedSegment>,
+    rows: Vec<RowIdx>,
+    next: Vec<RowIdx>,
+    fields: Vec<FieldId>,
+    inputs: Vec<Input>,
+) -> Result<RecordBatch, Failure> {
     let mut parts = Vec::new();
     let mut left = Vec::from([(0, rows.len())]);
-    let shared = Arc::new((segment, rows, next, fields));
+    let shared = Arc::new((segment, rows, next, fields, inputs));
     while let Some((start, end)) = left.pop() {
         let own = vec![Arc::clone(&shared.0)];
         let shared = Arc::clone(&shared);
         let read = in_rounds(pool, own, move |_| {
-            let (segment, rows, next, fields) = &*shared;
-            match segment.fetch(&rows[start..end], fields) {
+            let (segment, rows, next, fields, inputs) = &*shared;
+            match segment.fetch_for(&rows[start..end], fields, inputs) {
                 Err(SegmentError::Missing(missing)) => {
                     if end - start > 1 && missing.bytes() > PART_BYTES {
                         return Ok(None);

@@ -6,7 +6,7 @@ use arrow_array::RecordBatch;
 use holdfast_index::{Cancel, TermStatistics};
 use holdfast_segment::{
     FoundRow, GrowingSegment, Hit, MatchingRows, QuerySpec, SealedSegment, SearchSpec, SearchWork,
-    SegmentError, TermSpec,
+    SegmentError, SummaryQuery, TermSpec,
 };
 use holdfast_storage::Prefetcher;
 use holdfast_types::{Failure, FieldId, RowIdx};
@@ -44,11 +44,11 @@ pub trait Readable: Send + Sync + 'static {
     /// # Errors
     /// As [`Self::search`].
     fn count(&self, spec: &QuerySpec, cancel: &Cancel) -> Result<u64, Failure>;
-    /// The numbers of the matching rows.
+    /// The matching rows that a summary must read.
     ///
     /// # Errors
     /// As [`Self::search`].
-    fn matching(&self, spec: &QuerySpec, cancel: &Cancel) -> Result<MatchingRows, Failure>;
+    fn matching(&self, query: &SummaryQuery, cancel: &Cancel) -> Result<MatchingRows, Failure>;
     /// The statistics of terms over the visible rows.
     ///
     /// # Errors
@@ -92,8 +92,8 @@ macro_rules! readable {
                 $checked(self, || <$segment>::count(self, spec, cancel))
             }
 
-            fn matching(&self, spec: &QuerySpec, cancel: &Cancel) -> Result<MatchingRows, Failure> {
-                $checked(self, || <$segment>::matching(self, spec, cancel))
+            fn matching(&self, query: &SummaryQuery, cancel: &Cancel) -> Result<MatchingRows, Failure> {
+                $checked(self, || <$segment>::matching(self, query, cancel))
             }
 
             fn term_statistics(

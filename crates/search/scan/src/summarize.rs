@@ -1,15 +1,16 @@
 //! Summaries of the matching rows of many segments: the first rows in an order, or aggregates.
 //!
-//! The segments are divided among as many summaries as the pool has threads. Each reads the fields of
+//! The segments are divided among as many summaries as the pool has threads. Each reads the values of
 //! its rows in steps for which there is memory, and at the end they are merged.
 
 use std::sync::Arc;
 
 use futures::future::try_join_all;
-use holdfast_index::BitSet;
 use holdfast_runtime::{CpuPool, MemoryBudget, MemoryKind, Reservation};
-use holdfast_segment::{MatchingRows, QuerySpec, RowRef, SealedSegment, Summary, add_by_element};
-use holdfast_types::{Coded, CollectionSchema, Failure, FieldId, RowIdx};
+use holdfast_segment::{
+    Input, MatchingPart, QuerySpec, RowRef, SealedSegment, Summary, SummaryQuery, add_by_element,
+};
+use holdfast_types::{Coded, CollectionSchema, Failure, FieldId, FieldSchema, RowIdx};
 
 use crate::{Readable, fan_out::read_each, ranges};
 
@@ -19,6 +20,8 @@ const STEP_ROWS: u64 = 8_192;
 const STEP_BYTES: u64 = 32 << 20;
 /// Memory overhead per value in a step, in bytes.
 const VALUE_BYTES: u64 = 32;
+/// Memory per row in a step besides its values, in bytes: its number, and what finds its group.
+const ROW_BYTES: u64 = 96;
 
 /// A summary, with the memory that it takes.
 struct Counted<T> {
@@ -53,13 +56,21 @@ pub struct Summarizer<T> {
     budget: Arc<MemoryBudget>,
 }
 
-/// How the fields of rows are read.
+/// Reads the values of rows in steps.
 struct Steps {
     budget: Arc<MemoryBudget>,
     schema: Arc<CollectionSchema>,
-    /// The query, if rows are added once for each element that passes its filter.
-    by_element: Option<Arc<QuerySpec>>,
-    fields: Arc<[FieldId]>,
+    query: Arc<SummaryQuery>,
+}
+
+/// What the steps over one [`MatchingPart`] read.
+struct PartPlan {
+    matching: MatchingPart,
+    /// The inputs that no dictionary has.
+    fetched_inputs: Vec<Input>,
+    fetched_fields: Vec<FieldId>,
+    /// Whether rows are added once for each element that passes the filter.
+    is_by_element: bool,
     /// Maximum memory for one row of a step.
     row_bytes: u64,
 }
@@ -72,31 +83,6 @@ impl<T: Summary> Summarizer<T> {
             total: Counted::new(summary, budget),
             schema: Arc::new(schema.clone()),
             budget: Arc::clone(budget),
-        }
-    }
-
-    fn steps(&self, spec: &Arc<QuerySpec>) -> Steps {
-        let condition = spec.filter.as_ref().and_then(|f| f.element_filter());
-        let condition = condition.filter(|_| T::COUNTS_ELEMENTS);
-        let mut fields = self.total.summary.fields();
-        if let Some((_, condition)) = condition {
-            fields.extend(condition.fields());
-            fields.sort_unstable();
-            fields.dedup();
-        }
-        let definitions = fields.iter().filter_map(|id| self.schema.field_by_id(*id));
-        // Each value is held once in its column, and copied once for each use.
-        let values = definitions.map(|field| {
-            let copies = self.total.summary.copies(field.id).max(1) as u64;
-            (1 + copies) * field.value_bytes_max() + copies * VALUE_BYTES
-        });
-        let row_bytes = values.sum::<u64>() + VALUE_BYTES;
-        Steps {
-            budget: Arc::clone(&self.budget),
-            schema: Arc::clone(&self.schema),
-            by_element: condition.map(|_| Arc::clone(spec)),
-            fields: fields.into(),
-            row_bytes,
         }
     }
 
@@ -113,7 +99,11 @@ impl<T: Summary> Summarizer<T> {
         segments: Vec<Arc<S>>,
         spec: &Arc<QuerySpec>,
     ) -> Result<Self, Failure> {
-        let steps = self.steps(spec);
+        let steps = Steps {
+            budget: Arc::clone(&self.budget),
+            schema: Arc::clone(&self.schema),
+            query: Arc::new(SummaryQuery::new(Arc::clone(spec), &self.total.summary)),
+        };
         let mut total = self.total;
         let count = pool.threads().clamp(1, segments.len().max(1));
         let mut shares: Vec<Vec<Arc<S>>> = vec![Vec::new(); count];
@@ -123,7 +113,7 @@ impl<T: Summary> Summarizer<T> {
         let mut parts = Vec::with_capacity(count);
         for share in shares {
             let part = Counted::new(total.summary.empty(), &steps.budget);
-            parts.push(steps.read(pool, share, spec, part));
+            parts.push(steps.read(pool, share, part));
         }
         let parts = try_join_all(parts).await?;
         let budget = Arc::clone(&steps.budget);
@@ -155,87 +145,127 @@ impl<T: Summary> Summarizer<T> {
 }
 
 impl Steps {
-    /// Adds the matching rows of segments to `part`, one segment after the other.
+    /// Adds the matching rows of segments to `total`, one segment after the other.
     async fn read<S: Readable, T: Summary>(
         &self,
         pool: &CpuPool,
         segments: Vec<Arc<S>>,
-        spec: &Arc<QuerySpec>,
-        mut part: Counted<T>,
+        mut total: Counted<T>,
     ) -> Result<Counted<T>, Failure> {
         for segment in segments {
             let own = vec![Arc::clone(&segment)];
-            let found = read_each(pool, own, spec, S::matching, SealedSegment::matching);
+            let found = read_each(pool, own, &self.query, S::matching, SealedSegment::matching);
             for matching in found.await? {
-                part = self.read_segment(pool, &segment, &matching, part).await?;
+                let first_row = RowRef {
+                    segment: matching.segment,
+                    row: RowIdx(matching.first_row),
+                    holder: matching.holder,
+                };
+                for part in matching.parts {
+                    let plan = Arc::new(self.plan(part, T::COUNTS_ELEMENTS));
+                    total = self
+                        .read_part(pool, &segment, first_row, &plan, total)
+                        .await?;
+                }
             }
         }
-        Ok(part)
+        Ok(total)
     }
 
-    async fn read_segment<S: Readable, T: Summary>(
+    fn plan(&self, matching: MatchingPart, counts_elements: bool) -> PartPlan {
+        let field_bytes = |id: FieldId| {
+            let field = self.schema.field_by_id(id);
+            field.map_or(0, FieldSchema::value_bytes_max)
+        };
+        // A value is copied once for each of its uses. A fetched field is also held in its column.
+        let mut row_bytes = ROW_BYTES;
+        let mut fetched_inputs = Vec::new();
+        for input in &self.query.inputs {
+            let in_dictionary = matching.dictionary_text_bytes_max(input);
+            if in_dictionary.is_none() {
+                fetched_inputs.push(input.clone());
+            }
+            row_bytes += VALUE_BYTES + in_dictionary.unwrap_or_else(|| field_bytes(input.field()));
+        }
+        let filter = self.query.spec.filter.as_ref().filter(|_| counts_elements);
+        let condition = filter.and_then(|filter| filter.element_filter());
+        if let Some((_, condition)) = condition {
+            fetched_inputs.extend(condition.fields().into_iter().map(Input::Field));
+        }
+        let mut fetched_fields: Vec<FieldId> = fetched_inputs.iter().map(Input::field).collect();
+        fetched_fields.sort_unstable();
+        fetched_fields.dedup();
+        row_bytes += fetched_fields.iter().copied().map(field_bytes).sum::<u64>();
+        PartPlan {
+            matching,
+            fetched_inputs,
+            fetched_fields,
+            is_by_element: condition.is_some(),
+            row_bytes,
+        }
+    }
+
+    /// Adds the rows of one part of a segment to `total`. `first_row` names the segment's first row.
+    async fn read_part<S: Readable, T: Summary>(
         &self,
         pool: &CpuPool,
         segment: &Arc<S>,
-        matching: &MatchingRows,
-        mut part: Counted<T>,
+        first_row: RowRef,
+        plan: &Arc<PartPlan>,
+        mut total: Counted<T>,
     ) -> Result<Counted<T>, Failure> {
         let ranged = ranges::if_any(std::iter::once(segment)).and_then(|mut only| only.pop());
-        let id = matching.segment;
-        let holder = matching.holder;
-        let first_row = matching.first_row;
-        let mut left = matching.rows.count() as u64;
-        let mut first = 0;
+        let mut left = plan.matching.count() as u64;
+        let mut unread = plan.matching.rows();
         while left > 0 {
-            let count = left.min(STEP_ROWS).min(STEP_BYTES / self.row_bytes);
+            let count = left.min(STEP_ROWS).min(STEP_BYTES / plan.row_bytes);
             let (count, _memory) = self
                 .budget
-                .try_reserve_items(MemoryKind::Query, count, self.row_bytes)
+                .try_reserve_items(MemoryKind::Query, count, plan.row_bytes)
                 .map_err(|over| over.to_failure().within(T::REMEDY))?;
             left -= count;
-            let rows = rows_from(&matching.rows, first, count as usize);
-            first = rows.last().map_or(first, |last| last.0 as usize + 1);
+            let rows: Vec<RowIdx> = unread.by_ref().take(count as usize).collect();
             let fetched = match &ranged {
                 None => None,
                 Some(ranged) => {
-                    let ranged = Arc::clone(ranged);
-                    let fields = self.fields.to_vec();
-                    let fetch = ranges::fetch(pool, ranged, rows.clone(), Vec::new(), fields);
+                    let fetch = ranges::fetch_for(
+                        pool,
+                        Arc::clone(ranged),
+                        rows.clone(),
+                        Vec::new(),
+                        plan.fetched_fields.clone(),
+                        plan.fetched_inputs.clone(),
+                    );
                     Some(Box::pin(fetch).await?)
                 }
             };
             let segment = Arc::clone(segment);
-            let fields = Arc::clone(&self.fields);
+            let plan = Arc::clone(plan);
             let schema = Arc::clone(&self.schema);
-            let by_element = self.by_element.clone();
+            let query = Arc::clone(&self.query);
             let step = move || {
                 let batch = match fetched {
                     Some(batch) => batch,
-                    None => segment.fetch(&rows, &fields)?,
+                    None => segment.fetch(&rows, &plan.fetched_fields)?,
                 };
+                let values = plan.matching.values(&query.inputs, &rows, &batch)?;
                 let row_ref = |row: RowIdx| RowRef {
-                    segment: id,
-                    row: RowIdx(first_row + row.0),
-                    holder,
+                    row: RowIdx(first_row.row.0 + row.0),
+                    ..first_row
                 };
                 let rows: Vec<RowRef> = rows.into_iter().map(row_ref).collect();
-                match by_element.as_ref().and_then(|spec| spec.filter.as_deref()) {
+                let summary = &mut total.summary;
+                match query.spec.filter.as_deref().filter(|_| plan.is_by_element) {
                     Some(filter) => {
-                        add_by_element(&mut part.summary, filter, &schema, &batch, &rows)?;
+                        add_by_element(summary, filter, &schema, &batch, &values, &rows)?;
                     }
-                    None => part.summary.add(&batch, &rows)?,
+                    None => summary.add(&values, &rows)?,
                 }
-                Ok::<_, Failure>(part)
+                Ok::<_, Failure>(total)
             };
-            part = pool.run(step).await??;
-            part.recount(&self.budget)?;
+            total = pool.run(step).await??;
+            total.recount(&self.budget)?;
         }
-        Ok(part)
+        Ok(total)
     }
-}
-
-/// The next `count` rows of a set, from `first` on.
-fn rows_from(rows: &BitSet, first: usize, count: usize) -> Vec<RowIdx> {
-    let next = (first..rows.len()).filter(|row| rows.get(*row)).take(count);
-    next.map(|row| RowIdx(row as u32)).collect()
 }

@@ -8,10 +8,11 @@ use arrow_array::{
 };
 use holdfast_expr::predicate::compare_int_float;
 use holdfast_types::{FieldId, Pk, columns};
+use serde_json::Value as Json;
 
-use crate::SegmentError;
+use crate::{GroupValue, SegmentError};
 
-/// The value of a field in a row.
+/// The value of a field or JSON path in a row.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub enum Cell {
     /// No value.
@@ -23,6 +24,8 @@ pub enum Cell {
     Float(f64),
     /// A text, or a JSON document.
     Text(Box<str>),
+    /// The JSON text of a boolean, a list or an object that is the value of a JSON path.
+    Json(Box<str>),
 }
 
 impl Cell {
@@ -64,13 +67,67 @@ impl Cell {
         Self::of_column(&**column)
     }
 
-    /// The value as a number. `None` if it is null or a text.
+    /// The value of a JSON path. A missing value is null. As in filters, 1.0 is the same as 1, and an
+    /// integer that does not fit `i64` is rounded to a float.
+    #[must_use]
+    pub fn of_json(value: Option<Json>) -> Self {
+        match value {
+            None | Some(Json::Null) => Self::Null,
+            Some(Json::String(text)) => Self::Text(text.into()),
+            Some(Json::Number(number)) => match number.as_i64() {
+                Some(int) => Self::Int(int),
+                None => number.as_f64().map_or(Self::Null, Self::of_json_float),
+            },
+            Some(mut other @ (Json::Bool(_) | Json::Array(_) | Json::Object(_))) => {
+                other.sort_all_objects();
+                Self::Json(other.to_string().into())
+            }
+        }
+    }
+
+    /// A JSON number, as an integer if one is equal to it.
+    pub(crate) fn of_json_float(float: f64) -> Self {
+        let int = float as i64;
+        if compare_int_float(int, float) == Some(Ordering::Equal) {
+            Self::Int(int)
+        } else {
+            Self::Float(float)
+        }
+    }
+
+    /// The key of the group of the rows that have this value.
+    pub(crate) fn into_group(self) -> GroupValue {
+        match self {
+            Self::Null => GroupValue::Null,
+            Self::Int(int) => GroupValue::Int(int),
+            Self::Float(float) => GroupValue::Json(Json::from(float).to_string().into()),
+            Self::Text(text) => GroupValue::Str(text),
+            Self::Json(text) => GroupValue::Json(text),
+        }
+    }
+
+    /// The value that the rows of a group have in one field or path.
+    #[must_use]
+    pub fn of_group(group: &GroupValue) -> Self {
+        match group {
+            GroupValue::Null | GroupValue::Tuple(_) => Self::Null,
+            GroupValue::Bool(truth) => Self::Int(i64::from(*truth)),
+            GroupValue::Int(int) => Self::Int(*int),
+            GroupValue::Str(text) => Self::Text(text.clone()),
+            GroupValue::Json(text) => match text.parse() {
+                Ok(float) => Self::Float(float),
+                Err(_) => Self::Json(text.clone()),
+            },
+        }
+    }
+
+    /// The value, if it is a number.
     #[must_use]
     pub fn number(&self) -> Option<f64> {
         match self {
             Self::Int(int) => Some(*int as f64),
             Self::Float(float) => Some(*float),
-            Self::Null | Self::Text(_) => None,
+            Self::Null | Self::Text(_) | Self::Json(_) => None,
         }
     }
 
@@ -78,13 +135,14 @@ impl Cell {
     #[must_use]
     pub fn bytes(&self) -> u64 {
         let text = match self {
-            Self::Text(text) => text.len(),
+            Self::Text(text) | Self::Json(text) => text.len(),
             Self::Null | Self::Int(_) | Self::Float(_) => 0,
         };
         (size_of::<Self>() + text) as u64
     }
 
-    /// The order of two values of one column. Equal if they cannot be compared.
+    /// The order of two values of one field or path. Equal if one is null. As in Milvus, JSON values of
+    /// different types are ordered by the first character of their JSON text.
     #[must_use]
     pub fn compare(&self, other: &Self) -> Ordering {
         match (self, other) {
@@ -95,8 +153,10 @@ impl Cell {
             (Self::Float(a), Self::Int(b)) => {
                 compare_int_float(*b, *a).map_or(Ordering::Equal, Ordering::reverse)
             }
-            (Self::Text(a), Self::Text(b)) => a.cmp(b),
-            (Self::Null | Self::Text(_), _) | (_, Self::Null | Self::Text(_)) => Ordering::Equal,
+            (Self::Text(a), Self::Text(b)) | (Self::Json(a), Self::Json(b)) => a.cmp(b),
+            (Self::Null, _) | (_, Self::Null) => Ordering::Equal,
+            (Self::Text(_), _) | (_, Self::Json(_)) => Ordering::Less,
+            (Self::Json(_), _) | (_, Self::Text(_)) => Ordering::Greater,
         }
     }
 }

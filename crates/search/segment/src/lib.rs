@@ -111,8 +111,9 @@ pub use spec::{
     QuerySpec, RowRef, Rows, SearchParams, SearchSpec, SegmentFile, SegmentFiles, SegmentStats,
 };
 pub use summary::{
-    Accumulator, Aggregate, AggregateFunction, AggregateSpec, Direction, Groups, MAX_GROUPS,
-    MatchingRows, PartialGroup, SortKey, SortedRow, Summary, TopRows, add_by_element,
+    Accumulator, Aggregate, AggregateFunction, AggregateSpec, Direction, Groups, Input,
+    InputValues, MAX_GROUPS, MatchingPart, MatchingRows, PartialGroup, SortKey, SortedRow, Summary,
+    SummaryQuery, TopRows, add_by_element,
 };
 pub use terms::{TermSpec, TermStatistics};
 pub use timestamps::columns_at;

@@ -5,35 +5,24 @@
 
 mod aggregate;
 mod elements;
+mod input;
+mod matching;
 mod sort;
 #[cfg(test)]
 mod tests;
 
-use arrow_array::RecordBatch;
-use holdfast_index::BitSet;
-use holdfast_types::{FieldId, SegmentId};
+use std::sync::Arc;
 
 pub use self::{
     aggregate::{
         Accumulator, Aggregate, AggregateFunction, AggregateSpec, Groups, MAX_GROUPS, PartialGroup,
     },
     elements::add_by_element,
+    input::{Input, InputValues},
+    matching::{MatchingPart, MatchingRows, SummaryQuery},
     sort::{Direction, SortKey, SortedRow, TopRows},
 };
-use crate::{Holder, RowRef, SegmentError};
-
-/// The rows of a segment that match a query.
-#[derive(Clone, Debug)]
-pub struct MatchingRows {
-    /// The segment.
-    pub segment: SegmentId,
-    /// The kind of node that has the segment.
-    pub holder: Holder,
-    /// The number by which a [`RowRef`] names the first row. It is not 0 for the slice of a namespace.
-    pub first_row: u32,
-    /// One bit per row, set if the row matches.
-    pub rows: BitSet,
-}
+use crate::{RowRef, SegmentError};
 
 /// A mergeable result that is accumulated over rows, such as the top rows of a sort or grouped
 /// aggregates.
@@ -47,18 +36,19 @@ pub trait Summary: Sized + Send + 'static {
     #[must_use]
     fn empty(&self) -> Self;
 
-    /// The distinct fields that the summary reads.
-    fn fields(&self) -> Vec<FieldId>;
+    /// What the summary reads from each row. An input occurs once for each of its uses.
+    fn inputs(&self) -> Vec<Input>;
 
-    /// How many copies of a row's value of `field` the summary may make. A request can name a field
-    /// many times.
-    fn copies(&self, field: FieldId) -> usize;
+    /// The sort keys and the number of rows, if only the first rows in an order matter.
+    fn order(&self) -> Option<(Arc<[SortKey]>, usize)> {
+        None
+    }
 
-    /// Adds rows. `batch` has their [`Self::fields`].
+    /// Adds rows. `values` has one entry for each of [`Self::inputs`].
     ///
     /// # Errors
-    /// [`SegmentError::Invalid`] if a field has the wrong type, or if there are too many groups.
-    fn add(&mut self, batch: &RecordBatch, rows: &[RowRef]) -> Result<(), SegmentError>;
+    /// [`SegmentError::Invalid`] if a value has the wrong type, or if there are too many groups.
+    fn add(&mut self, values: &[InputValues], rows: &[RowRef]) -> Result<(), SegmentError>;
 
     /// Merges in a summary of other rows, which has the same parameters.
     ///
@@ -68,12 +58,4 @@ pub trait Summary: Sized + Send + 'static {
 
     /// The summary's approximate memory, in bytes.
     fn bytes(&self) -> u64;
-}
-
-/// The fields in ascending order, each once.
-fn distinct(fields: impl Iterator<Item = FieldId>) -> Vec<FieldId> {
-    let mut fields: Vec<FieldId> = fields.collect();
-    fields.sort_unstable();
-    fields.dedup();
-    fields
 }

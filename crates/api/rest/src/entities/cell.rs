@@ -26,6 +26,9 @@ pub(super) struct Cells {
     valid: Vec<bool>,
     /// Whether `values` has placeholders for rows without a value.
     has_placeholders: bool,
+    /// Whether JSON is written as a string, as for declared fields and `$explain`. The groups and aggregates
+    /// of JSON paths, which have no field id, are written as values.
+    is_json_quoted: bool,
     row: usize,
     /// The position of the next value.
     next: usize,
@@ -52,6 +55,7 @@ impl Cells {
         Self {
             data_type: DataType::from_wire(data.r#type, element),
             has_placeholders: length(&values) == valid.len(),
+            is_json_quoted: data.field_id != 0 || data.field_name == "$explain",
             values,
             valid,
             row: 0,
@@ -110,6 +114,7 @@ impl Cells {
                 put(out, payload::strings(values)?.get(at)?);
             }
             DataType::Geometry => put(out, payload::wkts(values)?.get(at)?),
+            DataType::Json if !self.is_json_quoted => out.extend(payload::jsons(values)?.get(at)?),
             // Milvus sends JSON fields as text, and lists in the shape of its protobuf messages.
             DataType::Json => put(out, str::from_utf8(payload::jsons(values)?.get(at)?).ok()?),
             DataType::Array(element) => {

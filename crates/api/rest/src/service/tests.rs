@@ -51,6 +51,7 @@ fn column(name: &str, data_type: DataType, valid: &[bool], field: Field) -> Fiel
     FieldData {
         r#type: data_type.into(),
         field_name: name.into(),
+        field_id: 100,
         valid_data: valid.to_vec(),
         field: Some(field),
         ..FieldData::default()

@@ -2,50 +2,91 @@
 
 use std::sync::Arc;
 
+use holdfast_expr::FieldAccess;
 use holdfast_node_api::read::{NodeAggregate, NodeSort};
 use holdfast_proto::internal::node as pb;
 use holdfast_segment::{
-    Accumulator, Aggregate, AggregateFunction, AggregateSpec, Cell, Direction, GroupValue,
+    Accumulator, Aggregate, AggregateFunction, AggregateSpec, Cell, Direction, GroupValue, Input,
     PartialGroup, RowRef, SortKey, SortedRow,
 };
-use holdfast_types::{CollectionId, Failure, FieldId, limits::MAX_MESSAGE_BYTES};
+use holdfast_types::{CollectionId, DataType, Failure, FieldId, limits::MAX_MESSAGE_BYTES};
 
 use super::{Malformed, WireMessage, list, list_to_wire, optional, required, unknown};
+
+/// Stands in a request in place of a field id, for the next of its `json_paths`. No field has this id, so
+/// a node that does not know paths fails instead of reading another value.
+const NEXT_JSON_PATH: i64 = i64::MIN;
+
+/// Returns the field id that stands for an input, and adds its path to `json_paths` if it has one.
+fn input_to_wire(input: &Input, json_paths: &mut Vec<FieldAccess>) -> i64 {
+    match input {
+        Input::Field(field) => field.0,
+        Input::JsonPath(access) => {
+            json_paths.push(access.clone());
+            NEXT_JSON_PATH
+        }
+    }
+}
+
+fn input_from_wire(
+    field: i64,
+    json_paths: &mut impl Iterator<Item = pb::Access>,
+) -> Result<Input, Malformed> {
+    if field != NEXT_JSON_PATH {
+        return Ok(Input::Field(FieldId(field)));
+    }
+    let access: FieldAccess = required("json_paths", json_paths.next())?;
+    if access.data_type != DataType::Json {
+        return Err(Malformed::new("json_paths", "not in a JSON field"));
+    }
+    Ok(Input::JsonPath(access))
+}
 
 impl WireMessage for NodeSort {
     type Wire = pb::SortRequest;
 
     fn into_wire(self) -> Result<pb::SortRequest, Failure> {
         let Self { query, keys } = self;
-        let key = |&SortKey { field, direction }| pb::SortKey {
-            field: field.0,
+        let mut json_paths = Vec::new();
+        let key = |SortKey { input, direction }: &SortKey| pb::SortKey {
+            field: input_to_wire(input, &mut json_paths),
             descending: direction.descending,
             nulls_first: direction.nulls_first,
         };
         Ok(pb::SortRequest {
             query: Some(query.into_wire()?),
             keys: keys.iter().map(key).collect(),
+            json_paths: list_to_wire(json_paths)?,
         })
     }
 
-    fn from_wire(pb::SortRequest { query, keys }: pb::SortRequest) -> Result<Self, Malformed> {
+    fn from_wire(wire: pb::SortRequest) -> Result<Self, Malformed> {
+        let pb::SortRequest {
+            query,
+            keys,
+            json_paths,
+        } = wire;
+        let mut json_paths = json_paths.into_iter();
         let key = |wire| {
             let pb::SortKey {
                 field,
                 descending,
                 nulls_first,
             } = wire;
-            SortKey {
-                field: FieldId(field),
+            Ok(SortKey {
+                input: input_from_wire(field, &mut json_paths)?,
                 direction: Direction {
                     descending,
                     nulls_first,
                 },
-            }
+            })
         };
         Ok(Self {
             query: required("query", query)?,
-            keys: keys.into_iter().map(key).collect(),
+            keys: keys
+                .into_iter()
+                .map(key)
+                .collect::<Result<_, Malformed>>()?,
         })
     }
 
@@ -92,6 +133,7 @@ impl WireMessage for Cell {
             Self::Int(int) => Some(Value::Int(int)),
             Self::Float(float) => Some(Value::Float(float)),
             Self::Text(text) => Some(Value::Text(text.into_string())),
+            Self::Json(text) => Some(Value::Json(text.into_string())),
         };
         Ok(pb::Cell { value })
     }
@@ -103,6 +145,7 @@ impl WireMessage for Cell {
             Some(Value::Int(int)) => Self::Int(int),
             Some(Value::Float(float)) => Self::Float(float),
             Some(Value::Text(text)) => Self::Text(text.into_boxed_str()),
+            Some(Value::Json(text)) => Self::Json(text.into_boxed_str()),
         })
     }
 }
@@ -116,10 +159,18 @@ impl WireMessage for NodeAggregate {
             group_by,
             aggregates,
         } = &*spec;
+        let mut json_paths = Vec::new();
         Ok(pb::AggregateRequest {
             query: Some(query.into_wire()?),
-            group_by: group_by.iter().map(|field| field.0).collect(),
-            aggregates: list_to_wire(aggregates.iter().copied())?,
+            group_by: group_by
+                .iter()
+                .map(|it| input_to_wire(it, &mut json_paths))
+                .collect(),
+            aggregates: aggregates
+                .iter()
+                .map(|it| aggregate_to_wire(it, &mut json_paths))
+                .collect(),
+            json_paths: list_to_wire(json_paths)?,
         })
     }
 
@@ -128,12 +179,20 @@ impl WireMessage for NodeAggregate {
             query,
             group_by,
             aggregates,
+            json_paths,
         } = wire;
+        let mut json_paths = json_paths.into_iter();
         Ok(Self {
             query: required("query", query)?,
             spec: Arc::new(AggregateSpec {
-                group_by: group_by.into_iter().map(FieldId).collect(),
-                aggregates: list("aggregates", aggregates)?,
+                group_by: group_by
+                    .into_iter()
+                    .map(|it| input_from_wire(it, &mut json_paths))
+                    .collect::<Result<_, _>>()?,
+                aggregates: aggregates
+                    .into_iter()
+                    .map(|it| aggregate_from_wire(it, &mut json_paths))
+                    .collect::<Result<_, _>>()?,
             }),
         })
     }
@@ -143,38 +202,39 @@ impl WireMessage for NodeAggregate {
     }
 }
 
-impl WireMessage for Aggregate {
-    type Wire = pb::Aggregate;
-
-    fn into_wire(self) -> Result<pb::Aggregate, Failure> {
-        let Self { function, field } = self;
-        let function = match function {
-            AggregateFunction::Count => pb::AggregateFunction::Count,
-            AggregateFunction::Sum => pb::AggregateFunction::Sum,
-            AggregateFunction::Min => pb::AggregateFunction::Min,
-            AggregateFunction::Max => pb::AggregateFunction::Max,
-            AggregateFunction::Avg => pb::AggregateFunction::Avg,
-        };
-        Ok(pb::Aggregate {
-            function: function.into(),
-            field: field.map(|field| field.0),
-        })
+fn aggregate_to_wire(aggregate: &Aggregate, json_paths: &mut Vec<FieldAccess>) -> pb::Aggregate {
+    let Aggregate { function, input } = aggregate;
+    let function = match function {
+        AggregateFunction::Count => pb::AggregateFunction::Count,
+        AggregateFunction::Sum => pb::AggregateFunction::Sum,
+        AggregateFunction::Min => pb::AggregateFunction::Min,
+        AggregateFunction::Max => pb::AggregateFunction::Max,
+        AggregateFunction::Avg => pb::AggregateFunction::Avg,
+    };
+    pb::Aggregate {
+        function: function.into(),
+        field: input.as_ref().map(|it| input_to_wire(it, json_paths)),
     }
+}
 
-    fn from_wire(pb::Aggregate { function, field }: pb::Aggregate) -> Result<Self, Malformed> {
-        let function = match pb::AggregateFunction::try_from(function) {
-            Ok(pb::AggregateFunction::Count) => AggregateFunction::Count,
-            Ok(pb::AggregateFunction::Sum) => AggregateFunction::Sum,
-            Ok(pb::AggregateFunction::Min) => AggregateFunction::Min,
-            Ok(pb::AggregateFunction::Max) => AggregateFunction::Max,
-            Ok(pb::AggregateFunction::Avg) => AggregateFunction::Avg,
-            Ok(pb::AggregateFunction::Unset) | Err(_) => return Err(unknown("function", function)),
-        };
-        Ok(Self {
-            function,
-            field: field.map(FieldId),
-        })
-    }
+fn aggregate_from_wire(
+    pb::Aggregate { function, field }: pb::Aggregate,
+    json_paths: &mut impl Iterator<Item = pb::Access>,
+) -> Result<Aggregate, Malformed> {
+    let function = match pb::AggregateFunction::try_from(function) {
+        Ok(pb::AggregateFunction::Count) => AggregateFunction::Count,
+        Ok(pb::AggregateFunction::Sum) => AggregateFunction::Sum,
+        Ok(pb::AggregateFunction::Min) => AggregateFunction::Min,
+        Ok(pb::AggregateFunction::Max) => AggregateFunction::Max,
+        Ok(pb::AggregateFunction::Avg) => AggregateFunction::Avg,
+        Ok(pb::AggregateFunction::Unset) | Err(_) => {
+            return Err(unknown("aggregates.function", function));
+        }
+    };
+    let input = field
+        .map(|it| input_from_wire(it, json_paths))
+        .transpose()?;
+    Ok(Aggregate { function, input })
 }
 
 impl WireMessage for Vec<PartialGroup> {
@@ -221,6 +281,7 @@ impl WireMessage for Accumulator {
             float_sum,
             compensation,
             extreme,
+            has_non_number,
         } = self;
         Ok(pb::Accumulator {
             count,
@@ -229,6 +290,7 @@ impl WireMessage for Accumulator {
             float_sum,
             compensation,
             extreme: Some(extreme.into_wire()?),
+            has_non_number,
         })
     }
 
@@ -240,6 +302,7 @@ impl WireMessage for Accumulator {
             float_sum,
             compensation,
             extreme,
+            has_non_number,
         } = wire;
         Ok(Self {
             count,
@@ -247,6 +310,7 @@ impl WireMessage for Accumulator {
             float_sum,
             compensation,
             extreme: optional::<Cell>("extreme", extreme)?.unwrap_or_default(),
+            has_non_number,
         })
     }
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use holdfast_proto::{kv::Params, milvus::milvus};
 use holdfast_ranking::order_by::{self, ORDER_BY, is_sortable, type_name};
-use holdfast_segment::{Direction, RowRef, SortKey, SortedRow, Summary, TopRows};
-use holdfast_types::{CollectionSchema, Failure, FieldSchema};
+use holdfast_segment::{Direction, Input, RowRef, SortKey, SortedRow, Summary, TopRows};
+use holdfast_types::{CollectionSchema, Failure};
 
 use crate::{
     Proxy,
@@ -30,33 +30,28 @@ pub(super) fn keys(
 ) -> Result<Option<Arc<[SortKey]>>, Failure> {
     let mut keys = Vec::new();
     for (name, direction) in order_by::items_of_query(params)? {
-        let field = field(schema, name).map_err(|problem| params.invalid(ORDER_BY, problem))?;
-        keys.push(SortKey {
-            field: field.id,
-            direction,
-        });
+        let input = input(schema, name).map_err(|problem| params.invalid(ORDER_BY, problem))?;
+        keys.push(SortKey { input, direction });
     }
     if keys.is_empty() {
         return Ok(None);
     }
     keys.push(SortKey {
-        field: schema.client_primary().id,
+        input: Input::Field(schema.client_primary().id),
         direction: Direction::ASCENDING,
     });
     Ok(Some(keys.into()))
 }
 
-fn field<'s>(schema: &'s CollectionSchema, name: &str) -> Result<&'s FieldSchema, String> {
+fn input(schema: &CollectionSchema, name: &str) -> Result<Input, String> {
     order_by::check_not_struct(schema, name, "sorted by")?;
     match schema.field(name) {
-        Some(field) if is_sortable(&field.data_type) => Ok(field),
+        Some(field) if is_sortable(&field.data_type) => Ok(Input::Field(field.id)),
         Some(field) => Err(format!(
             "order_by field '{name}' has type {} which is not sortable",
             type_name(&field.data_type)
         )),
-        None => Err(format!(
-            "order_by field '{name}' does not exist in collection schema: a query is sorted by declared fields, not by JSON paths or dynamic keys"
-        )),
+        None => order_by::access(schema, name).map(Input::JsonPath),
     }
 }
 

@@ -13,7 +13,7 @@ use holdfast_runtime::Reservation;
 use holdfast_scan::{Cancel, Readable};
 use holdfast_segment::{
     FoundRow, GrowingSegment, Hit, MatchingRows, Method, QuerySpec, SearchSpec, SearchWork,
-    TermSpec, TermStatistics,
+    SummaryQuery, TermSpec, TermStatistics,
 };
 use holdfast_storage::SegmentEntry;
 use holdfast_types::{
@@ -156,8 +156,8 @@ impl Readable for MemorySegment {
         Readable::count(&self.rows, spec, cancel)
     }
 
-    fn matching(&self, spec: &QuerySpec, cancel: &Cancel) -> Result<MatchingRows, Failure> {
-        Readable::matching(&self.rows, spec, cancel)
+    fn matching(&self, query: &SummaryQuery, cancel: &Cancel) -> Result<MatchingRows, Failure> {
+        Readable::matching(&self.rows, query, cancel)
     }
 
     fn term_statistics(&self, spec: &TermSpec, cancel: &Cancel) -> Result<TermStatistics, Failure> {

@@ -86,7 +86,7 @@ fn key_entry((field, value): (&FieldSchema, Cell)) -> BucketKeyEntry {
             Cell::Null | Cell::Float(_) => None,
             Cell::Int(int) if field.data_type == DataType::Bool => Some(Value::BoolVal(int != 0)),
             Cell::Int(int) => Some(Value::IntVal(int)),
-            Cell::Text(text) => Some(Value::StringVal(text.into())),
+            Cell::Text(text) | Cell::Json(text) => Some(Value::StringVal(text.into())),
         },
     }
 }
@@ -97,6 +97,6 @@ fn metric_value(value: Cell) -> Option<metric_value::Value> {
         Cell::Null => None,
         Cell::Int(int) => Some(Value::IntVal(int)),
         Cell::Float(float) => Some(Value::DoubleVal(float)),
-        Cell::Text(text) => Some(Value::StringVal(text.into())),
+        Cell::Text(text) | Cell::Json(text) => Some(Value::StringVal(text.into())),
     }
 }

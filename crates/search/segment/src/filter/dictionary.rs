@@ -14,6 +14,7 @@
 //! | [`tested`] | evaluates a condition for the distinct values               |
 //! | [`signatures`] | rules out the texts that can't match a pattern          |
 //! | [`groups`] | finds the rows of groups, for grouping searches             |
+//! | [`summaries`] | gives ordered queries and aggregates their values        |
 
 mod arithmetic;
 mod build;
@@ -23,6 +24,7 @@ mod groups;
 mod lookup;
 mod plan;
 mod signatures;
+mod summaries;
 mod tested;
 #[cfg(test)]
 mod tests;
@@ -44,6 +46,9 @@ pub(crate) struct Dictionary {
     /// The code of each row's value in `values`.
     codes: Vec<u32>,
     values: Postings,
+    /// Whether the values are from JSON documents.
+    is_json: bool,
+    text_bytes_max: usize,
     /// The scalar elements of the values that are lists.
     elements: Postings,
     /// The signatures of `values`, if patterns keep reading them.
@@ -188,9 +193,12 @@ impl Postings {
 
     /// The rows that have these codes, in no particular order.
     fn rows_of<'a>(&'a self, codes: &'a CodeSet) -> impl Iterator<Item = &'a [u32]> {
-        codes.ranges().iter().map(|range| {
-            &self.rows[self.offsets[range.start] as usize..self.offsets[range.end] as usize]
-        })
+        codes.ranges().iter().map(|range| self.rows_in(range))
+    }
+
+    /// The rows that have a range of codes, in the order of their codes.
+    fn rows_in(&self, codes: &Range<usize>) -> &[u32] {
+        &self.rows[self.offsets[codes.start] as usize..self.offsets[codes.end] as usize]
     }
 
     /// How often these codes occur.

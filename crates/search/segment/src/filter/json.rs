@@ -21,7 +21,7 @@ pub(crate) fn at_path(text: &str, path: &[PathStep]) -> Option<Json> {
 }
 
 /// Returns [`at_path`] for one path, prepared for many documents.
-pub(super) fn path_reader(path: &[PathStep]) -> impl Fn(&str) -> Option<Json> {
+pub(crate) fn path_reader(path: &[PathStep]) -> impl Fn(&str) -> Option<Json> {
     let mut paths = Paths::default();
     paths.add(path);
     move |text| paths.extract(text).into_iter().next().flatten()

@@ -9,8 +9,8 @@ use holdfast_types::{FieldId, Namespace, Pk, PkList, RowIdx, Timestamp, TtlCutof
 
 use super::{GrowingSegment, chunk::Chunk, locate};
 use crate::{
-    FoundRow, GroupValue, Hit, Holder, MatchingRows, QuerySpec, Rows, SearchSpec, SegmentError,
-    TermSpec,
+    FoundRow, GroupValue, Hit, Holder, MatchingPart, MatchingRows, QuerySpec, Rows, SearchSpec,
+    SegmentError, SummaryQuery, TermSpec,
     explain::FilterTrace,
     filter::TextMatches,
     rows, table,
@@ -149,30 +149,43 @@ impl GrowingSegment {
         Ok(count)
     }
 
-    /// The visible rows for which the filter is true.
+    /// The visible rows for which the filter is true, as far as a summary needs them.
     ///
     /// # Errors
-    /// As for [`Self::query`]. `fields`, `limit` and `after` have no effect.
+    /// As for [`Self::query`]. `after` has no effect.
     pub fn matching(
         &self,
-        spec: &QuerySpec,
+        query: &SummaryQuery,
         cancel: &Cancel,
     ) -> Result<MatchingRows, SegmentError> {
+        let spec = &*query.spec;
         let (chunks, of_keys) = self.snapshot_of(spec.keys.as_ref());
         let allowed = self.allowed(
             &chunks,
             Selection::of_query(spec, of_keys.as_deref()),
             cancel,
         )?;
-        let mut rows = BitSet::new(chunks.last().map_or(0, |last| last.base() + last.len()));
-        for (chunk, bits) in &allowed {
-            bits.ones().for_each(|i| rows.set(chunk.base() + i));
+        let schema = self.read_schema.get();
+        let mut parts = Vec::new();
+        let mut rest = BitSet::new(chunks.last().map_or(0, |last| last.base() + last.len()));
+        for (chunk, mut rows) in allowed {
+            let base = chunk.base();
+            let taken = chunk.dictionaries.take_for_summary(
+                query,
+                &schema,
+                chunk.scalars(),
+                &mut rows,
+                cancel,
+            );
+            parts.extend(taken.map(|part| MatchingPart { base, ..part }));
+            rows.ones().for_each(|row| rest.set(base + row));
         }
+        parts.push(MatchingPart::without_dictionaries(rest));
         Ok(MatchingRows {
             segment: self.id,
             first_row: 0,
             holder: Holder::StreamNode { shard: self.shard },
-            rows,
+            parts,
         })
     }
 

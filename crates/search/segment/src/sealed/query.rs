@@ -6,7 +6,8 @@ use holdfast_types::{FieldId, Namespace, PkList, RowIdx, Timestamp};
 
 use super::{Prefetch, SealedSegment, visibility::RowSet};
 use crate::{
-    FoundRow, Holder, MatchingRows, QuerySpec, Rows, SegmentError,
+    FoundRow, Holder, Input, MatchingPart, MatchingRows, QuerySpec, Rows, SegmentError,
+    SummaryQuery,
     error::all,
     explain::FilterTrace,
     filter::{TextMatches, estimate::FOUND_ROW_COST},
@@ -121,16 +122,17 @@ impl SealedSegment {
         Ok(count)
     }
 
-    /// The visible rows for which the filter is true.
+    /// The visible rows for which the filter is true, as far as a summary needs them.
     ///
     /// # Errors
-    /// As for [`Self::query`]. `fields` and `limit` have no effect.
+    /// As for [`Self::query`].
     pub fn matching(
         &self,
-        spec: &QuerySpec,
+        query: &SummaryQuery,
         cancel: &Cancel,
     ) -> Result<MatchingRows, SegmentError> {
-        let rows = if spec.keys.is_none() && spec.after.is_none() {
+        let spec = &*query.spec;
+        let mut rows = if spec.keys.is_none() && spec.after.is_none() {
             let allowed = self.allowed_by_query(spec, cancel)?;
             allowed.into_bits(self.len())
         } else {
@@ -141,11 +143,16 @@ impl SealedSegment {
             })?;
             rows
         };
+        let core = &*self.core;
+        let taken =
+            core.dictionaries
+                .take_for_summary(query, &self.schema(), core, &mut rows, cancel);
+        let rest = MatchingPart::without_dictionaries(rows);
         Ok(MatchingRows {
             segment: self.id(),
             holder: Holder::QueryNode,
             first_row: self.core.scalars.first_row(),
-            rows,
+            parts: taken.into_iter().chain([rest]).collect(),
         })
     }
 
@@ -155,13 +162,33 @@ impl SealedSegment {
     /// # Errors
     /// [`SegmentError::NoSuchRow`], [`SegmentError::UnknownField`].
     pub fn fetch(&self, rows: &[RowIdx], fields: &[FieldId]) -> Result<RecordBatch, SegmentError> {
+        self.fetch_for(rows, fields, &[])
+    }
+
+    /// Like [`Self::fetch`]. Where `inputs` name only paths of a JSON field, its documents may lack
+    /// their other keys, so that less is fetched from the bucket.
+    ///
+    /// # Errors
+    /// As for [`Self::fetch`].
+    pub fn fetch_for(
+        &self,
+        rows: &[RowIdx],
+        fields: &[FieldId],
+        inputs: &[Input],
+    ) -> Result<RecordBatch, SegmentError> {
         let core = &*self.core;
         let rows: Vec<u32> = rows.iter().map(|row| row.0).collect();
         if let Some(&row) = rows.iter().find(|row| **row as usize >= self.len()) {
             let rows = self.len();
             return Err(SegmentError::NoSuchRow { row, rows });
         }
-        let columns = all(fields.iter().map(|id| Ok((*id, core.gather(*id, &rows)?))))?;
+        let gather = |field: FieldId| {
+            let own = inputs.iter().filter(|input| input.field() == field);
+            let paths: Option<Vec<_>> = own.map(Input::json_path).collect();
+            let reduced = paths.and_then(|paths| core.scalars.gather_paths(&paths, &rows));
+            reduced.unwrap_or_else(|| core.gather(field, &rows))
+        };
+        let columns = all(fields.iter().map(|id| Ok((*id, gather(*id)?))))?;
         table::batch_of(&core.read_schema.get(), columns, rows.len())
     }
 

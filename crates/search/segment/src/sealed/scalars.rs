@@ -284,6 +284,24 @@ impl Scalars {
         }
     }
 
+    /// Like [`Self::gather`], for paths into one JSON field. The documents may lack their other keys.
+    /// `None` if there is no path, or if the file is mapped or is older than the field.
+    pub(super) fn gather_paths(
+        &self,
+        paths: &[&FieldAccess],
+        rows: &[u32],
+    ) -> Option<Result<ArrayRef, SegmentError>> {
+        match self {
+            Self::Whole(_) => None,
+            Self::Slice(of, _) => of.scalars.gather_paths(paths, &self.rows_in_file(rows)),
+            Self::Ranged(file) => {
+                let columns = FieldColumns::of(&file.schema, paths)?;
+                let arrays = all(columns.positions().map(|at| gather(file, at, rows)));
+                Some(arrays.and_then(|arrays| columns.assemble(&arrays)))
+            }
+        }
+    }
+
     /// Returns the timestamps of `rows`, which must exist.
     pub(super) fn timestamps(&self, rows: &[u32]) -> Result<Vec<Timestamp>, SegmentError> {
         if let Self::Slice(of, _) = self {

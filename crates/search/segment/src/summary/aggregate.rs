@@ -3,11 +3,10 @@
 use std::{cmp::Ordering, sync::Arc};
 
 use ahash::AHashMap;
-use arrow_array::{Array, RecordBatch};
-use holdfast_types::{FieldId, columns};
+use holdfast_types::DataType;
 
-use super::{Summary, distinct};
-use crate::{Cell, GroupValue, RowRef, SegmentError, grouping::scalar_groups};
+use super::{Input, InputValues, Summary};
+use crate::{Cell, GroupValue, RowRef, SegmentError};
 
 /// Maximum groups of a query, whatever its limit.
 pub const MAX_GROUPS: usize = 100_000;
@@ -28,19 +27,19 @@ pub enum AggregateFunction {
 }
 
 /// One aggregate of a query.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Aggregate {
     /// The aggregate function.
     pub function: AggregateFunction,
-    /// The field that is read. `None` for `count(*)`.
-    pub field: Option<FieldId>,
+    /// The field or path that is read. `None` for `count(*)`.
+    pub input: Option<Input>,
 }
 
 /// How rows are grouped, and what is computed for each group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AggregateSpec {
-    /// The fields to group by. If empty, all rows form one group.
-    pub group_by: Vec<FieldId>,
+    /// The fields and paths to group by. If empty, all rows form one group.
+    pub group_by: Vec<Input>,
     /// The aggregates to compute for each group.
     pub aggregates: Vec<Aggregate>,
 }
@@ -58,6 +57,8 @@ pub struct Accumulator {
     pub compensation: f64,
     /// The minimum or the maximum.
     pub extreme: Cell,
+    /// Whether a sum or mean has met a value that is not a number. It then has no result.
+    pub has_non_number: bool,
 }
 
 impl Accumulator {
@@ -66,7 +67,8 @@ impl Accumulator {
         use AggregateFunction::{Avg, Count, Max, Min, Sum};
         match (function, value) {
             (_, Cell::Null) => return,
-            (Count, _) | (Sum | Avg, Cell::Text(_)) => {}
+            (Count, _) => {}
+            (Sum | Avg, Cell::Text(_) | Cell::Json(_)) => self.has_non_number = true,
             (Sum | Avg, Cell::Int(int)) => self.int_sum += i128::from(*int),
             (Sum | Avg, Cell::Float(float)) => self.add_float(*float),
             (Min | Max, _) => self.add_extreme(function, value),
@@ -80,22 +82,28 @@ impl Accumulator {
         self.int_sum = self.int_sum.saturating_add(other.int_sum);
         self.add_float(other.float_sum);
         self.compensation += other.compensation;
+        self.has_non_number |= other.has_non_number;
         if other.extreme != Cell::Null {
             self.add_extreme(function, &other.extreme);
         }
     }
 
     /// The result: null if there was no value, except for a count. `None` if it is out of the range
-    /// of its type, which for a sum is `Double` if the values are floats, and otherwise `Int64`.
+    /// of its type `result`, or if [`Self::has_non_number`]. A sum of JSON numbers is exact if all are
+    /// integers and it fits `i64`.
     #[must_use]
-    pub fn finish(&self, function: AggregateFunction, of_floats: bool) -> Option<Cell> {
+    pub fn finish(&self, function: AggregateFunction, result: &DataType) -> Option<Cell> {
         let float = |float: f64| float.is_finite().then_some(Cell::Float(float));
-        let sum = self.int_sum as f64 + (self.float_sum + self.compensation);
+        let float_sum = self.float_sum + self.compensation;
+        let sum = self.int_sum as f64 + float_sum;
+        let int_sum = i64::try_from(self.int_sum).ok().map(Cell::Int);
         match function {
+            _ if self.has_non_number => None,
             AggregateFunction::Count => i64::try_from(self.count).ok().map(Cell::Int),
             _ if self.count == 0 => Some(Cell::Null),
-            AggregateFunction::Sum if of_floats => float(sum),
-            AggregateFunction::Sum => i64::try_from(self.int_sum).ok().map(Cell::Int),
+            AggregateFunction::Sum if result.is_integer() => int_sum,
+            AggregateFunction::Sum if result.is_floating() || float_sum != 0.0 => float(sum),
+            AggregateFunction::Sum => int_sum.or_else(|| float(sum)),
             AggregateFunction::Avg => float(sum / self.count as f64),
             AggregateFunction::Min | AggregateFunction::Max => Some(self.extreme.clone()),
         }
@@ -229,6 +237,29 @@ impl Groups {
         Ok(place)
     }
 
+    /// The index of each row's group. `keys` has the values that the rows are grouped by.
+    fn places_of(&mut self, keys: &[InputValues], rows: usize) -> Result<Vec<usize>, SegmentError> {
+        let (first_rows, classes) = classes_by_codes(keys, rows).unwrap_or_else(|| {
+            let each_alone: Vec<u32> = (0..rows as u32).collect();
+            (each_alone.clone(), each_alone)
+        });
+        let mut columns = Vec::with_capacity(keys.len());
+        for values in keys {
+            columns.push(values.take(&first_rows)?.groups()?.into_iter());
+        }
+        let mut key = Vec::new();
+        let mut places = Vec::with_capacity(first_rows.len());
+        for _ in first_rows {
+            key.clear();
+            key.extend(columns.iter_mut().filter_map(Iterator::next));
+            places.push(self.place_of(&key)?);
+        }
+        Ok(classes
+            .iter()
+            .map(|class| places[*class as usize])
+            .collect())
+    }
+
     /// Changes one accumulator of a group, and updates the memory count, because the accumulator
     /// may hold a string.
     fn update(&mut self, place: usize, aggregate: usize, change: impl FnOnce(&mut Accumulator)) {
@@ -237,6 +268,31 @@ impl Groups {
         change(accumulator);
         self.bytes += accumulator.bytes();
     }
+}
+
+/// Divides rows into classes with the same dictionary codes in all keys, so that the group of a class is
+/// looked up only once. Returns the first row of each class, and the class of each row. `None` if a key
+/// has no dictionary, or if the codes of a row do not fit into 64 bits.
+fn classes_by_codes(keys: &[InputValues], rows: usize) -> Option<(Vec<u32>, Vec<u32>)> {
+    let mut combined = vec![0_u64; rows];
+    let mut combinations = 1_u64;
+    for values in keys {
+        let (codes, distinct) = values.codes()?;
+        combinations = combinations.checked_mul(distinct as u64)?;
+        for (combined, code) in combined.iter_mut().zip(codes) {
+            *combined = *combined * distinct as u64 + u64::from(*code);
+        }
+    }
+    let mut first_rows = Vec::new();
+    let mut known = AHashMap::new();
+    let classes = combined.into_iter().zip(0..).map(|(codes, row)| {
+        *known.entry(codes).or_insert_with(|| {
+            first_rows.push(row);
+            first_rows.len() as u32 - 1
+        })
+    });
+    let classes = classes.collect();
+    Some((first_rows, classes))
 }
 
 impl Summary for Groups {
@@ -248,42 +304,36 @@ impl Summary for Groups {
         Self::new(Arc::clone(&self.spec))
     }
 
-    fn fields(&self) -> Vec<FieldId> {
-        let aggregated = self.spec.aggregates.iter().filter_map(|a| a.field);
-        distinct(self.spec.group_by.iter().copied().chain(aggregated))
+    fn inputs(&self) -> Vec<Input> {
+        let aggregated = self
+            .spec
+            .aggregates
+            .iter()
+            .filter_map(|it| it.input.as_ref());
+        self.spec
+            .group_by
+            .iter()
+            .chain(aggregated)
+            .cloned()
+            .collect()
     }
 
-    fn copies(&self, field: FieldId) -> usize {
-        let aggregated = self.spec.aggregates.iter().filter_map(|a| a.field);
-        let uses = self.spec.group_by.iter().copied().chain(aggregated);
-        uses.filter(|used| *used == field).count()
-    }
-
-    fn add(&mut self, batch: &RecordBatch, rows: &[RowRef]) -> Result<(), SegmentError> {
+    fn add(&mut self, values: &[InputValues], rows: &[RowRef]) -> Result<(), SegmentError> {
         let spec = Arc::clone(&self.spec);
-        let column = |id: FieldId| columns::column(batch, id).ok_or(SegmentError::UnknownField(id));
-        let mut keys = Vec::with_capacity(spec.group_by.len());
-        for field in &spec.group_by {
-            keys.push(scalar_groups(column(*field)?)?.into_iter());
-        }
-        let mut key = Vec::new();
-        let mut places = Vec::with_capacity(rows.len());
-        for _ in rows {
-            key.clear();
-            key.extend(keys.iter_mut().filter_map(Iterator::next));
-            places.push(self.place_of(&key)?);
-        }
+        let (keys, aggregated) = values.split_at(spec.group_by.len());
+        let mut aggregated = aggregated.iter();
+        let places = self.places_of(keys, rows.len())?;
         for (at, aggregate) in spec.aggregates.iter().enumerate() {
-            match aggregate.field.map(column).transpose()? {
+            match aggregate.input.as_ref().and_then(|_| aggregated.next()) {
                 Some(values) if aggregate.function != AggregateFunction::Count => {
-                    for (place, value) in places.iter().zip(Cell::of_column(&**values)?) {
-                        self.update(*place, at, |own| own.add(aggregate.function, &value));
+                    for (place, value) in places.iter().zip(&*values.cells()?) {
+                        self.update(*place, at, |own| own.add(aggregate.function, value));
                     }
                 }
                 // A count needs only the nulls, so its field may have any type.
                 counted => {
                     for (row, place) in places.iter().enumerate() {
-                        let is_counted = counted.is_none_or(|values| values.is_valid(row));
+                        let is_counted = counted.is_none_or(|values| !values.is_null(row));
                         self.accumulators[*place][at].count += u64::from(is_counted);
                     }
                 }

@@ -1,15 +1,14 @@
 //! Aggregates with an `element_filter`, which count a row once for each of its elements that pass.
 
-use arrow_array::{RecordBatch, UInt32Array};
-use arrow_select::take::take;
+use arrow_array::RecordBatch;
 use holdfast_expr::Predicate;
 use holdfast_types::CollectionSchema;
 
-use super::Summary;
-use crate::{RowRef, SegmentError, fields, filter::passing_offsets, table};
+use super::{InputValues, Summary};
+use crate::{RowRef, SegmentError, error::all, filter::passing_offsets};
 
 /// Adds each row once for each of its elements that pass the filter's `element_filter`. `batch` has
-/// the fields of both the summary and that condition.
+/// the fields of that condition, and `values` the inputs of the summary.
 ///
 /// # Errors
 /// As [`Summary::add`] and [`passing_offsets`].
@@ -18,10 +17,10 @@ pub fn add_by_element(
     filter: &Predicate,
     schema: &CollectionSchema,
     batch: &RecordBatch,
+    values: &[InputValues],
     rows: &[RowRef],
 ) -> Result<(), SegmentError> {
     let offsets = passing_offsets(filter, batch, schema)?;
-    let wanted = summary.fields();
     // Each round adds the rows that have one more element, so no copy is larger than the batch.
     let mut left: Vec<u32> = (0..rows.len() as u32).collect();
     for round in 0.. {
@@ -29,14 +28,9 @@ pub fn add_by_element(
         if left.is_empty() {
             break;
         }
-        let positions = UInt32Array::from(left.clone());
-        let mut columns = Vec::with_capacity(wanted.len());
-        for id in &wanted {
-            let column = fields::column(batch, schema, *id)?;
-            columns.push((*id, take(&*column, &positions, None)?));
-        }
+        let values: Vec<InputValues> = all(values.iter().map(|it| it.take(&left)))?;
         let own: Vec<RowRef> = left.iter().map(|row| rows[*row as usize]).collect();
-        summary.add(&table::batch_of(schema, columns, own.len())?, &own)?;
+        summary.add(&values, &own)?;
     }
     Ok(())
 }

@@ -2,10 +2,7 @@
 
 use std::{cmp::Ordering, sync::Arc};
 
-use arrow_array::RecordBatch;
-use holdfast_types::FieldId;
-
-use super::{Summary, distinct};
+use super::{Input, InputValues, Summary};
 use crate::{Cell, RowRef, SegmentError};
 
 /// Surplus rows are dropped once there are as many as the limit, and at least this many.
@@ -49,11 +46,11 @@ impl Direction {
     }
 }
 
-/// A field by which rows are sorted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A value by which rows are sorted.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SortKey {
-    /// A scalar field.
-    pub field: FieldId,
+    /// A scalar field, or a JSON path.
+    pub input: Input,
     /// The sort direction, and where nulls go.
     pub direction: Direction,
 }
@@ -162,20 +159,20 @@ impl Summary for TopRows {
         Self::new(Arc::clone(&self.keys), self.limit)
     }
 
-    fn fields(&self) -> Vec<FieldId> {
-        distinct(self.keys.iter().map(|key| key.field))
+    fn inputs(&self) -> Vec<Input> {
+        self.keys.iter().map(|key| key.input.clone()).collect()
     }
 
-    fn copies(&self, field: FieldId) -> usize {
-        self.keys.iter().filter(|key| key.field == field).count()
+    fn order(&self) -> Option<(Arc<[SortKey]>, usize)> {
+        Some((Arc::clone(&self.keys), self.limit))
     }
 
-    fn add(&mut self, batch: &RecordBatch, rows: &[RowRef]) -> Result<(), SegmentError> {
-        let columns = self.keys.iter().map(|key| Cell::of_field(batch, key.field));
-        let mut columns: Vec<Vec<Cell>> = columns.collect::<Result<_, _>>()?;
+    fn add(&mut self, values: &[InputValues], rows: &[RowRef]) -> Result<(), SegmentError> {
+        let columns = values.iter().map(InputValues::cells);
+        let columns: Vec<_> = columns.collect::<Result<_, _>>()?;
         for (at, row) in rows.iter().enumerate() {
             if self.is_wanted(columns.iter().map(|column| &column[at])) {
-                let values = columns.iter_mut().map(|c| std::mem::take(&mut c[at]));
+                let values = columns.iter().map(|column| column[at].clone());
                 self.push(SortedRow {
                     values: values.collect(),
                     row: *row,

@@ -8,7 +8,7 @@ use holdfast_types::{DataType, FieldId, FieldSchema, RowIdx, SegmentId, columns}
 use proptest::prelude::*;
 
 use super::*;
-use crate::Cell;
+use crate::{Cell, Holder};
 
 const KEY: FieldId = FieldId(100);
 const N: FieldId = FieldId(101);
@@ -34,7 +34,9 @@ fn add(
         holder: Holder::QueryNode,
     });
     let batch = RecordBatch::try_new(Arc::new(schema), arrays).unwrap();
-    summary.add(&batch, &rows.collect::<Vec<_>>())
+    let read = |input| InputValues::of_batch(&input, &batch).unwrap();
+    let values: Vec<_> = summary.inputs().into_iter().map(read).collect();
+    summary.add(&values, &rows.collect::<Vec<_>>())
 }
 
 proptest! {
@@ -47,8 +49,8 @@ proptest! {
         (descending, nulls_first) in any::<(bool, bool)>(),
     ) {
         let keys = [
-            SortKey { field: N, direction: Direction { descending, nulls_first } },
-            SortKey { field: KEY, direction: Direction::ASCENDING },
+            SortKey { input: Input::Field(N), direction: Direction { descending, nulls_first } },
+            SortKey { input: Input::Field(KEY), direction: Direction::ASCENDING },
         ];
         let mut all = TopRows::new(keys.into(), limit);
         for (i, values) in values.chunks(step).enumerate() {
@@ -75,7 +77,13 @@ fn aggregate(function: AggregateFunction, values: &[Cell]) -> Option<Cell> {
         part.add(function, value);
         all.merge(function, &part);
     }
-    all.finish(function, values.iter().any(|v| matches!(v, Cell::Float(_))))
+    let has_floats = values.iter().any(|v| matches!(v, Cell::Float(_)));
+    let result = if has_floats {
+        DataType::Double
+    } else {
+        DataType::Int64
+    };
+    all.finish(function, &result)
 }
 
 #[test]
@@ -105,7 +113,7 @@ fn only_a_count_of_nulls_is_a_number() {
 #[test]
 fn one_group_too_many_is_refused() {
     let mut groups = Groups::new(Arc::new(AggregateSpec {
-        group_by: vec![KEY],
+        group_by: vec![Input::Field(KEY)],
         aggregates: Vec::new(),
     }));
     add(&mut groups, 0, &vec![None; MAX_GROUPS]).unwrap();

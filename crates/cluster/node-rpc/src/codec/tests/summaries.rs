@@ -5,9 +5,9 @@ use std::sync::Arc;
 use holdfast_node_api::read::{NodeAggregate, NodeSort, PartialGroups, SortedRows};
 use holdfast_segment::{
     Accumulator, Aggregate, AggregateFunction, AggregateSpec, Cell, Direction, GroupBy, GroupCast,
-    GroupValue, PartialGroup, SortKey, SortedRow,
+    GroupValue, Input, PartialGroup, SortKey, SortedRow,
 };
-use holdfast_types::{DataType, FieldId};
+use holdfast_types::DataType;
 use proptest::{
     collection::{btree_set, vec},
     option,
@@ -56,17 +56,29 @@ fn cell() -> impl Strategy<Value = Cell> {
         any::<i64>().prop_map(Cell::Int),
         (-1e9..1e9_f64).prop_map(Cell::Float),
         any::<String>().prop_map(|s| Cell::Text(s.into())),
+        any::<String>().prop_map(|s| Cell::Json(s.into())),
     ]
 }
 
+fn input() -> impl Strategy<Value = Input> {
+    access().prop_map(|access| {
+        if access.data_type == DataType::Json {
+            Input::JsonPath(access)
+        } else {
+            Input::Field(access.field)
+        }
+    })
+}
+
 pub(super) fn sort() -> impl Strategy<Value = NodeSort> {
-    let key = any::<(i64, bool, bool)>().prop_map(|(field, descending, nulls_first)| SortKey {
-        field: FieldId(field),
-        direction: Direction {
-            descending,
-            nulls_first,
-        },
-    });
+    let key =
+        (input(), any::<(bool, bool)>()).prop_map(|(input, (descending, nulls_first))| SortKey {
+            input,
+            direction: Direction {
+                descending,
+                nulls_first,
+            },
+        });
     (query(), vec(key, 1..4)).prop_map(|(query, keys)| NodeSort {
         query,
         keys: keys.into(),
@@ -85,10 +97,9 @@ pub(super) fn sorted_rows() -> impl Strategy<Value = SortedRows> {
 
 pub(super) fn aggregate() -> impl Strategy<Value = NodeAggregate> {
     use AggregateFunction::{Avg, Count, Max, Min, Sum};
-    let field = || any::<i64>().prop_map(FieldId);
-    let aggregate = (select(vec![Count, Sum, Min, Max, Avg]), option::of(field()));
-    let aggregate = aggregate.prop_map(|(function, field)| Aggregate { function, field });
-    (query(), vec(field(), 0..3), vec(aggregate, 0..4)).prop_map(|(query, group_by, aggregates)| {
+    let aggregate = (select(vec![Count, Sum, Min, Max, Avg]), option::of(input()));
+    let aggregate = aggregate.prop_map(|(function, input)| Aggregate { function, input });
+    (query(), vec(input(), 0..3), vec(aggregate, 0..4)).prop_map(|(query, group_by, aggregates)| {
         let spec = Arc::new(AggregateSpec {
             group_by,
             aggregates,
@@ -98,15 +109,22 @@ pub(super) fn aggregate() -> impl Strategy<Value = NodeAggregate> {
 }
 
 pub(super) fn partial_groups() -> impl Strategy<Value = PartialGroups> {
-    let accumulator = (any::<(u64, i128)>(), 1.0..1e9_f64, 1e-9..1.0_f64, cell()).prop_map(
-        |((count, int_sum), float_sum, compensation, extreme)| Accumulator {
-            count,
-            int_sum,
-            float_sum,
-            compensation,
-            extreme,
-        },
-    );
+    let accumulator = (
+        any::<(u64, i128, bool)>(),
+        1.0..1e9_f64,
+        1e-9..1.0_f64,
+        cell(),
+    )
+        .prop_map(
+            |((count, int_sum, has_non_number), float_sum, compensation, extreme)| Accumulator {
+                count,
+                int_sum,
+                float_sum,
+                compensation,
+                extreme,
+                has_non_number,
+            },
+        );
     let group = (vec(single_group(), 0..3), vec(accumulator, 0..3));
     let group = group.prop_map(|(key, accumulators)| PartialGroup {
         key: key.into(),

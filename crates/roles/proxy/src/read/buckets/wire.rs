@@ -137,7 +137,7 @@ fn hit_value(value: Cell, field: &FieldSchema, names: &[String]) -> Option<agg_h
         Cell::Text(document) if field.data_type == DataType::Json => {
             Value::BytesVal(document.into_string().into())
         }
-        Cell::Text(text) => Value::StringVal(text.into_string()),
+        Cell::Text(text) | Cell::Json(text) => Value::StringVal(text.into_string()),
     })
 }
 

@@ -40,8 +40,9 @@ impl Dictionary {
         chunks: &mut dyn Iterator<Item = Option<ArrayRef>>,
         cancel: &Cancel,
     ) -> Option<Self> {
+        let is_json = access.data_type == DataType::Json;
         // Without its dictionary, a JSON path is read by parsing every document. Other fields lose less.
-        let high_priority_bytes_max = if access.data_type == DataType::Json {
+        let high_priority_bytes_max = if is_json {
             BYTES_MAX
         } else {
             rows * SMALL_ROW_BYTES_MAX
@@ -62,7 +63,7 @@ impl Dictionary {
         for chunk in chunks {
             builder.add_column(access, &chunk?)?;
         }
-        builder.finish()
+        builder.finish(is_json)
     }
 }
 
@@ -156,13 +157,16 @@ impl Builder<'_> {
         Some(())
     }
 
-    fn finish(self) -> Option<Dictionary> {
+    fn finish(self, is_json: bool) -> Option<Dictionary> {
         let (elements, _) = self.elements.finish(self.element_rows.into_iter());
         let (values, codes) = self.values.finish(0..);
         let bytes = values.bytes() + elements.bytes() + codes.capacity() * size_of::<u32>();
         drop(self.reservations);
         let memory = self.cancel.reserve_spare(bytes, SparePriority::High)?;
+        let texts = (0..values.len()).filter_map(|code| values.text(code));
         Some(Dictionary {
+            is_json,
+            text_bytes_max: texts.map(str::len).max().unwrap_or(0),
             codes,
             values,
             elements,

@@ -4,6 +4,7 @@
 mod arithmetic;
 mod groups;
 mod patterns;
+mod summaries;
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
@@ -243,8 +244,8 @@ proptest! {
             let truth = filter::eval(&filter, &table.batch, &table.schema).unwrap();
             let expected = (0..128 * COPIES).filter(|row| truth.get(row % 128) == Some(true));
             let spec = QuerySpec { filter: Some(filter), ..fixture::query_spec() };
-            let found = sealed.matching(&spec, &Cancel::new()).unwrap().rows;
-            prop_assert!(found.ones().eq(expected), "{text}");
+            let found = sealed.find(&spec, &Cancel::new()).unwrap();
+            prop_assert!(found.iter().map(|it| it.row.0 as usize).eq(expected), "{text}");
         }
     }
 }
@@ -262,7 +263,7 @@ fn filters_on_declared_fields_give_the_answers_of_the_rows() {
         let lists = arrow_array::cast::AsArray::as_list_opt::<i32>(&column);
         let cells = crate::Cell::of_column(lists.map_or(&column, |it| it.values())).unwrap();
         let mut texts = cells.into_iter().filter_map(|cell| match cell {
-            crate::Cell::Null => None,
+            crate::Cell::Null | crate::Cell::Json(_) => None,
             crate::Cell::Int(value) => Some(value.to_string()),
             // Only its rounding makes this literal equal to the stored value.
             crate::Cell::Float(value) if name == "f32" => {

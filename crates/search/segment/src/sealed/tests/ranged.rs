@@ -329,7 +329,7 @@ fn damage_to_a_footer_is_refused() {
 }
 
 #[test]
-fn a_filter_fetches_only_the_keys_that_it_names_until_it_has_a_dictionary() {
+fn a_read_fetches_only_the_keys_that_it_names_until_it_has_a_dictionary() {
     const ROWS: i64 = 5_000;
     // This key is also the mark by which a reader finds the checksums in the footer.
     const KEY: &str = ";tail-crc32c=";
@@ -366,6 +366,17 @@ fn a_filter_fetches_only_the_keys_that_it_names_until_it_has_a_dictionary() {
 
     assert_eq!(pair.same(|segment, _| count(segment, "own7", 1)), 1);
     let all_documents = pair.bytes.load(Relaxed);
+    let path = holdfast_expr::parse_json_path(&format!("j['{KEY}']"), &schema).unwrap();
+    let inputs = [crate::Input::JsonPath(path)];
+    let rows: Vec<RowIdx> = (0..ROWS as u32).step_by(3).map(RowIdx).collect();
+    pair.same(|segment, _| {
+        let batch = segment.fetch_for(&rows, &[inputs[0].field()], &inputs)?;
+        Ok(format!(
+            "{:?}",
+            crate::InputValues::of_batch(&inputs[0], &batch)?
+        ))
+    });
+    assert!((1..all_documents / 15).contains(&pair.bytes.load(Relaxed)));
     let twice = |segment: &SealedSegment| Ok(count(segment, KEY, 1)? + count(segment, KEY, 2)?);
     assert_eq!(pair.same(|segment, _| twice(segment)), 1_000);
     assert!((1..all_documents / 15).contains(&pair.bytes.load(Relaxed)));

@@ -1,0 +1,109 @@
+//! The rows of a segment that a summary must read, and the dictionaries that have their values.
+
+use std::sync::Arc;
+
+use arrow_array::RecordBatch;
+use holdfast_index::BitSet;
+use holdfast_types::{RowIdx, SegmentId};
+
+use super::{Input, InputValues, SortKey, Summary};
+use crate::{Holder, QuerySpec, SegmentError, filter::dictionary::Dictionary};
+
+/// A query whose matching rows are added to a summary.
+#[derive(Debug)]
+pub struct SummaryQuery {
+    /// Which rows match. `fields` and `limit` have no effect.
+    pub spec: Arc<QuerySpec>,
+    /// See [`Summary::inputs`].
+    pub inputs: Vec<Input>,
+    /// See [`Summary::order`].
+    pub(crate) order: Option<(Arc<[SortKey]>, usize)>,
+}
+
+impl SummaryQuery {
+    /// The query that adds the rows of `spec` to `summary`.
+    #[must_use]
+    pub fn new(spec: Arc<QuerySpec>, summary: &impl Summary) -> Self {
+        Self {
+            spec,
+            inputs: summary.inputs(),
+            order: summary.order(),
+        }
+    }
+}
+
+/// The rows of a segment that match a query. Rows that can't change the summary may be left out.
+#[derive(Debug)]
+pub struct MatchingRows {
+    /// The segment.
+    pub segment: SegmentId,
+    /// The kind of node that has the segment.
+    pub holder: Holder,
+    /// The number by which a [`crate::RowRef`] names the first row. It is not 0 for the slice of a namespace.
+    pub first_row: u32,
+    /// The rows, each in one part.
+    pub parts: Vec<MatchingPart>,
+}
+
+/// Matching rows whose values are read from the same dictionaries.
+#[derive(Debug)]
+pub struct MatchingPart {
+    /// The row of the segment at which `rows` and the dictionaries begin.
+    pub(crate) base: usize,
+    pub(crate) rows: BitSet,
+    /// The inputs that are not read from columns, each with its dictionary.
+    pub(crate) dictionaries: Vec<(Input, Arc<Dictionary>)>,
+}
+
+impl MatchingPart {
+    /// Rows of a segment whose values are all read from columns.
+    pub(crate) fn without_dictionaries(rows: BitSet) -> Self {
+        Self {
+            base: 0,
+            rows,
+            dictionaries: Vec::new(),
+        }
+    }
+
+    /// The number of rows.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.rows.count()
+    }
+
+    /// The rows, in ascending order.
+    pub fn rows(&self) -> impl Iterator<Item = RowIdx> {
+        self.rows.ones().map(|row| RowIdx((self.base + row) as u32))
+    }
+
+    /// The length in bytes of the longest text in an input's dictionary. `None` if the input has no
+    /// dictionary, so that its field must be fetched.
+    #[must_use]
+    pub fn dictionary_text_bytes_max(&self, input: &Input) -> Option<u64> {
+        Some(self.dictionary(input)?.text_bytes_max() as u64)
+    }
+
+    /// The values of each input in some of [`Self::rows`]. For the inputs without a dictionary,
+    /// `fetched` has the fields of these rows.
+    ///
+    /// # Errors
+    /// [`SegmentError::UnknownField`] if `fetched` lacks a field.
+    pub fn values(
+        &self,
+        inputs: &[Input],
+        rows: &[RowIdx],
+        fetched: &RecordBatch,
+    ) -> Result<Vec<InputValues>, SegmentError> {
+        let rows = rows.iter().map(|row| row.0 as usize - self.base);
+        let values = inputs.iter().map(|input| match self.dictionary(input) {
+            Some(dictionary) => Ok(InputValues::of_dictionary(dictionary, rows.clone())),
+            None => InputValues::of_batch(input, fetched),
+        });
+        values.collect()
+    }
+
+    fn dictionary(&self, input: &Input) -> Option<&Arc<Dictionary>> {
+        let found = self.dictionaries.iter().find(|(own, _)| own == input);
+        found.map(|(_, dictionary)| dictionary)
+    }
+}
