@@ -88,7 +88,8 @@ impl Cell {
     /// A JSON number, as an integer if one is equal to it.
     pub(crate) fn of_json_float(float: f64) -> Self {
         let int = float as i64;
-        if compare_int_float(int, float) == Some(Ordering::Equal) {
+        // Floats beyond the range are converted to `i64::MAX`, which no float is equal to.
+        if int as f64 - float == 0.0 && int != i64::MAX {
             Self::Int(int)
         } else {
             Self::Float(float)

@@ -39,6 +39,9 @@ pub trait Summary: Sized + Send + 'static {
     /// What the summary reads from each row. An input occurs once for each of its uses.
     fn inputs(&self) -> Vec<Input>;
 
+    /// How many of the first inputs the rows are sorted or grouped by.
+    fn key_count(&self) -> usize;
+
     /// The sort keys and the number of rows, if only the first rows in an order matter.
     fn order(&self) -> Option<(Arc<[SortKey]>, usize)> {
         None

@@ -318,6 +318,10 @@ impl Summary for Groups {
             .collect()
     }
 
+    fn key_count(&self) -> usize {
+        self.spec.group_by.len()
+    }
+
     fn add(&mut self, values: &[InputValues], rows: &[RowRef]) -> Result<(), SegmentError> {
         let spec = Arc::clone(&self.spec);
         let (keys, aggregated) = values.split_at(spec.group_by.len());

@@ -115,9 +115,7 @@ impl InputValues {
         Ok(match &self.0 {
             Stored::Column(column) => Cell::of_column(&**column)?.into(),
             Stored::Parsed(cells) => cells.into(),
-            Stored::Codes(dictionary, codes) => {
-                codes.iter().map(|code| dictionary.cell(*code)).collect()
-            }
+            Stored::Codes(dictionary, codes) => dictionary.cells(codes).into(),
         })
     }
 

@@ -16,6 +16,9 @@ pub struct SummaryQuery {
     pub spec: Arc<QuerySpec>,
     /// See [`Summary::inputs`].
     pub inputs: Vec<Input>,
+    /// The inputs that gain from a dictionary. A declared field that is only aggregated does not, because
+    /// its column is read in sequence.
+    pub(crate) dictionary_inputs: Vec<Input>,
     /// See [`Summary::order`].
     pub(crate) order: Option<(Arc<[SortKey]>, usize)>,
 }
@@ -24,9 +27,13 @@ impl SummaryQuery {
     /// The query that adds the rows of `spec` to `summary`.
     #[must_use]
     pub fn new(spec: Arc<QuerySpec>, summary: &impl Summary) -> Self {
+        let inputs = summary.inputs();
+        let (keys, aggregated) = inputs.split_at(summary.key_count());
+        let paths = aggregated.iter().filter(|it| it.json_path().is_some());
         Self {
             spec,
-            inputs: summary.inputs(),
+            dictionary_inputs: keys.iter().chain(paths).cloned().collect(),
+            inputs,
             order: summary.order(),
         }
     }

@@ -163,6 +163,10 @@ impl Summary for TopRows {
         self.keys.iter().map(|key| key.input.clone()).collect()
     }
 
+    fn key_count(&self) -> usize {
+        self.keys.len()
+    }
+
     fn order(&self) -> Option<(Arc<[SortKey]>, usize)> {
         Some((Arc::clone(&self.keys), self.limit))
     }

@@ -47,10 +47,10 @@ impl Dictionaries {
                 record(std::slice::from_ref(input), rows);
                 dictionary_of(input)
             }),
-            None => record(&query.inputs, rows.count()),
+            None => record(&query.dictionary_inputs, rows.count()),
         }
 
-        let dictionaries: Vec<_> = (query.inputs.iter())
+        let dictionaries: Vec<_> = (query.dictionary_inputs.iter())
             .filter_map(|input| Some((input.clone(), dictionary_of(input)?)))
             .collect();
         if dictionaries.is_empty() {
@@ -145,15 +145,21 @@ impl Dictionary {
     }
 
     pub(crate) fn is_null(&self, code: u32) -> bool {
-        self.values.entries[code as usize] == Entry::Null
+        self.entry(code) == Entry::Null
     }
 
-    /// The value with this code, as it would be read from the column.
+    /// The values with these codes, as they would be read from the column.
     ///
     /// # Panics
-    /// If the value is a list or an object.
-    pub(crate) fn cell(&self, code: u32) -> Cell {
-        match self.scalar(code) {
+    /// If a value is a list or an object.
+    pub(crate) fn cells(&self, codes: &[u32]) -> Vec<Cell> {
+        // In a loop without branches, the processor waits for many entries at a time.
+        let entries: Vec<Entry> = codes.iter().map(|code| self.entry(*code)).collect();
+        entries.into_iter().map(|entry| self.cell(entry)).collect()
+    }
+
+    fn cell(&self, entry: Entry) -> Cell {
+        match entry.scalar(&self.values.texts) {
             None => Cell::Null,
             Some(Scalar::Bool(truth)) if self.is_json => Cell::of_json(Some(truth.into())),
             Some(Scalar::Float(float)) if self.is_json => Cell::of_json_float(float),
@@ -165,21 +171,21 @@ impl Dictionary {
         }
     }
 
-    /// Like [`Self::cell`], as the key of a group.
+    /// The value with this code as the key of a group. Panics as [`Self::cells`] does.
     pub(crate) fn group(&self, code: u32) -> GroupValue {
-        match self.scalar(code) {
-            Some(Scalar::Bool(truth)) if !self.is_json => GroupValue::Bool(truth),
-            _ => self.cell(code).into_group(),
+        match self.entry(code) {
+            Entry::Bool(truth) if !self.is_json => GroupValue::Bool(truth),
+            entry => self.cell(entry).into_group(),
         }
     }
 
-    fn scalar(&self, code: u32) -> Option<Scalar<'_>> {
-        self.values.entries[code as usize].scalar(&self.values.texts)
+    fn entry(&self, code: u32) -> Entry {
+        self.values.entries[code as usize]
     }
 
     /// The codes of the values that are equal to a row's value.
     fn codes_equal_to_row(&self, row: usize) -> Range<usize> {
-        match self.scalar(self.code(row)) {
+        match self.entry(self.code(row)).scalar(&self.values.texts) {
             Some(value) => self.values.codes_equal_to(value),
             None => self.values.codes_of_kind(Kind::Null),
         }
