@@ -21,6 +21,8 @@ use crate::{
 const ROW_BYTES_MAX: usize = 8 << 10;
 /// A build counts as large beyond this memory for each row, which is enough for a distinct URL or thirty tags.
 const SMALL_ROW_BYTES_MAX: usize = 768;
+/// The same for a column of numbers or times, which is quick to scan. It is enough if each value is in four rows.
+const SMALL_NUMBER_BYTES_MAX: usize = 64;
 /// A build gives up at this size, so that all offsets fit into 32 bits.
 const BYTES_MAX: usize = u32::MAX as usize;
 /// The most memory that a distinct value takes during a build, without the bytes of a text.
@@ -44,6 +46,8 @@ impl Dictionary {
         // Without its dictionary, a JSON path is read by parsing every document. Other fields lose less.
         let high_priority_bytes_max = if is_json {
             BYTES_MAX
+        } else if access.data_type.is_numeric() || access.data_type == DataType::Timestamptz {
+            rows * SMALL_NUMBER_BYTES_MAX
         } else {
             rows * SMALL_ROW_BYTES_MAX
         };

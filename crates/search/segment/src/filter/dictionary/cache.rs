@@ -211,11 +211,11 @@ impl Dictionaries {
         }
         let mut costs: Vec<(&FieldAccess, u64)> = Vec::new();
         let conditions = filter.conjuncts().iter().flat_map(|condition| {
-            let gains_whole = plan::gains(condition) || plan::relaxed(condition).is_some();
+            let counts_whole = plan::is_answerable(condition) || plan::relaxed(condition).is_some();
             let parts = disjuncts(condition)
                 .iter()
-                .filter(move |it| !gains_whole && plan::gains(it));
-            parts.chain(gains_whole.then_some(condition))
+                .filter(move |it| !counts_whole && plan::is_answerable(it));
+            parts.chain(counts_whole.then_some(condition))
         });
         for condition in conditions {
             let cost = u64::from(filter::cost(condition)) * rows as u64;

@@ -13,7 +13,7 @@ use holdfast_types::{DataType, Value};
 
 use super::{CodeSet, Dictionary, Kind, Lookup, Postings, arithmetic::Arithmetic, tested};
 use crate::filter::{
-    self, leaf,
+    leaf,
     operand::{Scalar, rounded},
 };
 
@@ -22,16 +22,12 @@ const PATH_BYTES_MAX: usize = 512;
 /// A calculation is evaluated while a lookup is planned if there are at most this many distinct values.
 const CALCULATED_VALUES_MAX: usize = 64;
 
-/// Whether dictionaries could answer a condition, and faster than the columns do.
-pub(super) fn gains(condition: &Predicate) -> bool {
-    // A column of numbers is compared with a bound about as fast as its codes are.
-    let is_bound_of_number = filter::cost(condition) <= 1
-        && matches!(condition, Predicate::Compare { left: Operand::Column(_), op, .. } if !op.is_equality());
-    !is_bound_of_number
-        && !condition.has(&|part| match part {
-            Predicate::Const(_) | Predicate::And(_) | Predicate::Or(_) | Predicate::Not(_) => false,
-            leaf => subject(leaf).is_none(),
-        })
+/// Whether dictionaries could answer a condition.
+pub(super) fn is_answerable(condition: &Predicate) -> bool {
+    !condition.has(&|part| match part {
+        Predicate::Const(_) | Predicate::And(_) | Predicate::Or(_) | Predicate::Not(_) => false,
+        leaf => subject(leaf).is_none(),
+    })
 }
 
 /// For a comparison with a list, a weaker condition that dictionaries answer. They know the length and
@@ -55,7 +51,7 @@ pub(super) fn relaxed(condition: &Predicate) -> Option<Predicate> {
         mode: ContainsMode::All,
         values: items.clone(),
     };
-    Some(Predicate::And(vec![has_length, has_items])).filter(gains)
+    Some(Predicate::And(vec![has_length, has_items])).filter(is_answerable)
 }
 
 /// The lookup of the rows in which a condition has the result `wanted`. `None` if a dictionary is

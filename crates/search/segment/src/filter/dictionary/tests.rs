@@ -409,6 +409,15 @@ fn filters_on_ever_new_keys_displace_only_unused_dictionaries() {
 }
 
 #[test]
+fn ranges_of_a_declared_number_get_a_dictionary_after_many_scans() {
+    let table = Table::of_digits();
+    let dictionaries = Dictionaries::new(2_000);
+    let read = |_| table.read(&dictionaries, "id >= 5 and id < 90", &Cancel::new());
+    assert!(!(0..50).any(read));
+    assert!((0..50).any(read));
+}
+
+#[test]
 fn a_filter_on_thirty_keys_gets_its_dictionaries() {
     let table = Table::of_digits();
     let dictionaries = Dictionaries::new(2_000);
