@@ -134,6 +134,8 @@ def test_a_full_segment_gets_the_fast_layout_right_after_its_merge(start_server)
     for part in range(4):
         bulk.insert(client, "c", 13_000 * part, VECTORS[:13_000] * (1 + part))
         client.flush("c")
+        # Only a merge of indexed segments builds a graph itself, which is compact.
+        wait_for_indexes(client, "c")
     wait_until("the segments are merged", lambda: served(client) == [(52_000, "v")], TIMEOUT)
     wait_until("the layout is fast", lambda: "layout fast" in client.describe_index("c", "v")["served_by"], TIMEOUT)
 
