@@ -16,8 +16,8 @@ pub struct SummaryQuery {
     pub spec: Arc<QuerySpec>,
     /// See [`Summary::inputs`].
     pub inputs: Vec<Input>,
-    /// The inputs that gain from a dictionary. A declared field that is only aggregated does not, because
-    /// its column is read in sequence.
+    /// The inputs that are worth the memory of a dictionary. A declared field that is only aggregated is
+    /// not, because its column is read almost as quickly.
     pub(crate) dictionary_inputs: Vec<Input>,
     /// See [`Summary::order`].
     pub(crate) order: Option<(Arc<[SortKey]>, usize)>,
