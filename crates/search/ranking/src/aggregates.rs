@@ -15,7 +15,10 @@ use holdfast_types::{
 
 use crate::{
     cells,
-    order_by::{ORDER_BY, check_not_struct, is_sortable, items_of_query, split, type_name},
+    order_by::{
+        ORDER_BY, check_not_struct, check_path_length, is_sortable, items_of_query, split,
+        type_name,
+    },
 };
 
 /// The query parameter that lists the fields to group by.
@@ -272,6 +275,7 @@ fn aggregate(
     })?;
     let called = called.to_lowercase();
     let is_count = function == AggregateFunction::Count;
+    check_path_length(argument)?;
     check_not_struct(schema, argument, "aggregated").map_err(|problem| {
         format!("{problem}, or count its elements with count(*) and an element_filter")
     })?;
@@ -355,6 +359,7 @@ fn group_keys(schema: &CollectionSchema, params: &Params) -> Result<Vec<GroupKey
 }
 
 fn group_key(schema: &CollectionSchema, name: &str) -> Result<GroupKey, String> {
+    check_path_length(name)?;
     check_not_struct(schema, name, "grouped by")?;
     let Some(field) = schema.field(name) else {
         let path = json_path(schema, name);

@@ -13,6 +13,9 @@ use crate::groups;
 pub const ORDER_BY: &str = "order_by_fields";
 /// Maximum number of items in `order_by_fields`.
 pub(crate) const ITEMS_MAX: usize = 64;
+/// Maximum length of a JSON path that a query sorts by, groups by or aggregates. Nodes copy the path for each
+/// batch of rows.
+const PATH_BYTES_MAX: usize = 1_024;
 
 /// The items of `order_by_fields`, each `name[:direction[:nulls]]`. Nulls count as larger than all
 /// values unless an item says otherwise, as in Postgres.
@@ -187,6 +190,17 @@ impl HitOrder {
 pub fn best_rows(found: &[Vec<Hit>]) -> Vec<RowRef> {
     let groups = found.iter().flat_map(|list| groups::each(list));
     groups.map(|group| group[0].row).collect()
+}
+
+/// Refuses a name that is too long to be a field or a JSON path of a query.
+pub fn check_path_length(name: &str) -> Result<(), String> {
+    if name.len() <= PATH_BYTES_MAX {
+        return Ok(());
+    }
+    Err(format!(
+        "the name that begins with '{name:.40}' has {} bytes, at most {PATH_BYTES_MAX} are allowed: use shorter keys",
+        name.len()
+    ))
 }
 
 /// Refuses an array of structs where each row needs one value. `usage` completes "it can't be".

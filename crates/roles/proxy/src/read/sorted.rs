@@ -44,6 +44,7 @@ pub(super) fn keys(
 }
 
 fn input(schema: &CollectionSchema, name: &str) -> Result<Input, String> {
+    order_by::check_path_length(name)?;
     order_by::check_not_struct(schema, name, "sorted by")?;
     match schema.field(name) {
         Some(field) if is_sortable(&field.data_type) => Ok(Input::Field(field.id)),
