@@ -6,7 +6,7 @@ use std::sync::Arc;
 use holdfast_proto::{field_data, kv::Params, milvus::schema::FieldData};
 use holdfast_segment::{
     Accumulator, Aggregate, AggregateFunction, AggregateSpec, Cell, Direction, Groups, Input,
-    PartialGroup,
+    PartialGroup, is_sortable,
 };
 use holdfast_types::{
     Category, CollectionSchema, DataType, Failure, FieldId, FieldSchema, TimeFormat,
@@ -15,10 +15,7 @@ use holdfast_types::{
 
 use crate::{
     cells,
-    order_by::{
-        ORDER_BY, check_not_struct, check_path_length, is_sortable, items_of_query, split,
-        type_name,
-    },
+    order_by::{ORDER_BY, check_not_struct, check_path_length, items_of_query, split, type_name},
 };
 
 /// The query parameter that lists the fields to group by.

@@ -9,10 +9,12 @@ pub mod wire;
 use std::{collections::HashMap, ops::Range};
 
 use arrow_array::RecordBatch;
-use holdfast_segment::{Accumulator, AggregateFunction, Cell, Direction, GroupValue, Hit};
+use holdfast_segment::{
+    Accumulator, AggregateFunction, Cell, Direction, GroupValue, Hit, is_sortable,
+};
 use holdfast_types::{DataType, Failure, FieldSchema, Metric};
 
-use crate::{aggregates, cells, order_by::is_sortable};
+use crate::{aggregates, cells};
 
 /// A checked `search_aggregation`.
 #[derive(Debug, Default)]

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use holdfast_expr::FieldAccess;
 use holdfast_proto::kv::Params;
-use holdfast_segment::{Cell, Direction, Hit, RowRef, json_at};
-use holdfast_types::{Category, CollectionSchema, DataType, Failure, FieldId};
+use holdfast_segment::{Cell, Direction, Hit, RowRef, is_sortable, json_at};
+use holdfast_types::{CollectionSchema, DataType, Failure, FieldId};
 
 use crate::groups;
 
@@ -105,15 +105,6 @@ pub(crate) fn split(text: &str, separator: char) -> impl Iterator<Item = &str> {
         c == separator && depth == 0
     });
     parts.map(str::trim)
-}
-
-/// Whether rows can be sorted by a field of this type.
-pub fn is_sortable(data_type: &DataType) -> bool {
-    match data_type.category() {
-        Category::Bool | Category::Integer | Category::Floating | Category::Timestamp => true,
-        Category::Text => *data_type == DataType::VarChar,
-        Category::Json | Category::Geometry | Category::Array | Category::Vector => false,
-    }
 }
 
 /// The name of a type in Milvus's error messages.

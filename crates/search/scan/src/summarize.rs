@@ -156,15 +156,10 @@ impl Steps {
             let own = vec![Arc::clone(&segment)];
             let found = read_each(pool, own, &self.query, S::matching, SealedSegment::matching);
             for matching in found.await? {
-                let first_row = RowRef {
-                    segment: matching.segment,
-                    row: RowIdx(matching.first_row),
-                    holder: matching.holder,
-                };
                 for part in matching.parts {
                     let plan = Arc::new(self.plan(part, T::COUNTS_ELEMENTS));
                     total = self
-                        .read_part(pool, &segment, first_row, &plan, total)
+                        .read_part(pool, &segment, matching.first_row, &plan, total)
                         .await?;
                 }
             }

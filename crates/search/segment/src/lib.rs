@@ -113,7 +113,7 @@ pub use spec::{
 pub use summary::{
     Accumulator, Aggregate, AggregateFunction, AggregateSpec, Direction, Groups, Input,
     InputValues, MAX_GROUPS, MatchingPart, MatchingRows, PartialGroup, SortKey, SortedRow, Summary,
-    SummaryQuery, TopRows, add_by_element,
+    SummaryQuery, TopRows, add_by_element, is_sortable,
 };
 pub use terms::{TermSpec, TermStatistics};
 pub use timestamps::columns_at;

@@ -20,7 +20,7 @@ pub use self::{
     elements::add_by_element,
     input::{Input, InputValues},
     matching::{MatchingPart, MatchingRows, SummaryQuery},
-    sort::{Direction, SortKey, SortedRow, TopRows},
+    sort::{Direction, SortKey, SortedRow, TopRows, is_sortable},
 };
 use crate::{RowRef, SegmentError};
 

@@ -4,8 +4,10 @@
 use std::sync::Arc;
 
 use holdfast_proto::{kv::Params, milvus::milvus};
-use holdfast_ranking::order_by::{self, ORDER_BY, is_sortable, type_name};
-use holdfast_segment::{Direction, Input, RowRef, SortKey, SortedRow, Summary, TopRows};
+use holdfast_ranking::order_by::{self, ORDER_BY, type_name};
+use holdfast_segment::{
+    Direction, Input, RowRef, SortKey, SortedRow, Summary, TopRows, is_sortable,
+};
 use holdfast_types::{CollectionSchema, Failure};
 
 use crate::{

@@ -4,13 +4,13 @@ use holdfast_expr::FieldAccess;
 use holdfast_proto::milvus::common::{
     MetricAggSpec, OrderSpec, SearchAggregationSpec, TopHitsSpec,
 };
-use holdfast_segment::{AggregateFunction, Direction, GroupBy};
+use holdfast_segment::{AggregateFunction, Direction, GroupBy, is_sortable};
 use holdfast_types::{CollectionSchema, DataType, FieldSchema};
 
 use super::{BucketMetric, BucketOrder, Input, Level, SearchAggregation, TopHits};
 use crate::{
     aggregates, groups,
-    order_by::{ITEMS_MAX, check_not_struct, is_sortable, type_name},
+    order_by::{ITEMS_MAX, check_not_struct, type_name},
 };
 
 /// Maximum number of levels.

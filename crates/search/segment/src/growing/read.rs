@@ -9,8 +9,8 @@ use holdfast_types::{FieldId, Namespace, Pk, PkList, RowIdx, Timestamp, TtlCutof
 
 use super::{GrowingSegment, chunk::Chunk, locate};
 use crate::{
-    FoundRow, GroupValue, Hit, Holder, MatchingPart, MatchingRows, QuerySpec, Rows, SearchSpec,
-    SegmentError, SummaryQuery, TermSpec,
+    FoundRow, GroupValue, Hit, Holder, MatchingPart, MatchingRows, QuerySpec, RowRef, Rows,
+    SearchSpec, SegmentError, SummaryQuery, TermSpec,
     explain::FilterTrace,
     filter::TextMatches,
     rows, table,
@@ -182,9 +182,11 @@ impl GrowingSegment {
         }
         parts.push(MatchingPart::without_dictionaries(rest));
         Ok(MatchingRows {
-            segment: self.id,
-            first_row: 0,
-            holder: Holder::StreamNode { shard: self.shard },
+            first_row: RowRef {
+                segment: self.id,
+                row: RowIdx(0),
+                holder: Holder::StreamNode { shard: self.shard },
+            },
             parts,
         })
     }

@@ -6,7 +6,7 @@ use holdfast_types::{FieldId, Namespace, PkList, RowIdx, Timestamp};
 
 use super::{Prefetch, SealedSegment, visibility::RowSet};
 use crate::{
-    FoundRow, Holder, Input, MatchingPart, MatchingRows, QuerySpec, Rows, SegmentError,
+    FoundRow, Holder, Input, MatchingPart, MatchingRows, QuerySpec, RowRef, Rows, SegmentError,
     SummaryQuery,
     error::all,
     explain::FilterTrace,
@@ -149,9 +149,11 @@ impl SealedSegment {
                 .take_for_summary(query, &self.schema(), core, &mut rows, cancel);
         let rest = MatchingPart::without_dictionaries(rows);
         Ok(MatchingRows {
-            segment: self.id(),
-            holder: Holder::QueryNode,
-            first_row: self.core.scalars.first_row(),
+            first_row: RowRef {
+                segment: self.id(),
+                row: RowIdx(core.scalars.first_row()),
+                holder: Holder::QueryNode,
+            },
             parts: taken.into_iter().chain([rest]).collect(),
         })
     }

@@ -239,25 +239,33 @@ impl Groups {
 
     /// The index of each row's group. `keys` has the values that the rows are grouped by.
     fn places_of(&mut self, keys: &[InputValues], rows: usize) -> Result<Vec<usize>, SegmentError> {
-        let (first_rows, classes) = classes_by_codes(keys, rows).unwrap_or_else(|| {
-            let each_alone: Vec<u32> = (0..rows as u32).collect();
-            (each_alone.clone(), each_alone)
-        });
+        let Some((first_rows, classes)) = classes_by_codes(keys, rows) else {
+            return self.places_by_value(keys, rows);
+        };
+        let distinct = keys.iter().map(|values| values.take(&first_rows));
+        let distinct: Vec<_> = distinct.collect::<Result<_, _>>()?;
+        let places = self.places_by_value(&distinct, first_rows.len())?;
+        Ok(classes.iter().map(|it| places[*it as usize]).collect())
+    }
+
+    /// Like [`Self::places_of`], with one lookup for each row.
+    fn places_by_value(
+        &mut self,
+        keys: &[InputValues],
+        rows: usize,
+    ) -> Result<Vec<usize>, SegmentError> {
         let mut columns = Vec::with_capacity(keys.len());
         for values in keys {
-            columns.push(values.take(&first_rows)?.groups()?.into_iter());
+            columns.push(values.groups()?.into_iter());
         }
         let mut key = Vec::new();
-        let mut places = Vec::with_capacity(first_rows.len());
-        for _ in first_rows {
+        let mut places = Vec::with_capacity(rows);
+        for _ in 0..rows {
             key.clear();
             key.extend(columns.iter_mut().filter_map(Iterator::next));
             places.push(self.place_of(&key)?);
         }
-        Ok(classes
-            .iter()
-            .map(|class| places[*class as usize])
-            .collect())
+        Ok(places)
     }
 
     /// Changes one accumulator of a group, and updates the memory count, because the accumulator

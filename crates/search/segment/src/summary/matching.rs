@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use arrow_array::RecordBatch;
 use holdfast_index::BitSet;
-use holdfast_types::{RowIdx, SegmentId};
+use holdfast_types::RowIdx;
 
 use super::{Input, InputValues, SortKey, Summary};
-use crate::{Holder, QuerySpec, SegmentError, filter::dictionary::Dictionary};
+use crate::{QuerySpec, RowRef, SegmentError, filter::dictionary::Dictionary};
 
 /// A query whose matching rows are added to a summary.
 #[derive(Debug)]
@@ -42,12 +42,8 @@ impl SummaryQuery {
 /// The rows of a segment that match a query. Rows that can't change the summary may be left out.
 #[derive(Debug)]
 pub struct MatchingRows {
-    /// The segment.
-    pub segment: SegmentId,
-    /// The kind of node that has the segment.
-    pub holder: Holder,
-    /// The number by which a [`crate::RowRef`] names the first row. It is not 0 for the slice of a namespace.
-    pub first_row: u32,
+    /// The segment's first row. Its number is not 0 for the slice of a namespace.
+    pub first_row: RowRef,
     /// The rows, each in one part.
     pub parts: Vec<MatchingPart>,
 }

@@ -2,6 +2,8 @@
 
 use std::{cmp::Ordering, sync::Arc};
 
+use holdfast_types::{Category, DataType};
+
 use super::{Input, InputValues, Summary};
 use crate::{Cell, RowRef, SegmentError};
 
@@ -43,6 +45,16 @@ impl Direction {
         let values = directions.into_iter().zip(a.into_iter().zip(b));
         let mut orders = values.map(|(direction, (a, b))| direction.compare(a, b));
         orders.find(|o| o.is_ne()).unwrap_or(Ordering::Equal)
+    }
+}
+
+/// Whether rows can be sorted by a field of this type.
+#[must_use]
+pub fn is_sortable(data_type: &DataType) -> bool {
+    match data_type.category() {
+        Category::Bool | Category::Integer | Category::Floating | Category::Timestamp => true,
+        Category::Text => *data_type == DataType::VarChar,
+        Category::Json | Category::Geometry | Category::Array | Category::Vector => false,
     }
 }
 

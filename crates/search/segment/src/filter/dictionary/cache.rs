@@ -227,17 +227,31 @@ impl Dictionaries {
                 }
             });
         }
+        self.record_costs(&costs, schema);
+    }
+
+    /// Records what a read of these fields and paths costs without dictionaries, and builds those
+    /// that are then due.
+    pub(super) fn record_and_build(
+        &self,
+        costs: &[(&FieldAccess, u64)],
+        schema: &CollectionSchema,
+        source: &dyn Source,
+        cancel: &Cancel,
+    ) {
         self.record_costs(costs, schema);
+        let is_read = |access: &FieldAccess| costs.iter().any(|(it, _)| *it == access);
+        self.build_due_among(&is_read, schema, source, cancel);
     }
 
     /// Adds to the cost of reading each of these fields and paths without a dictionary.
-    pub(super) fn record_costs(&self, costs: Vec<(&FieldAccess, u64)>, schema: &CollectionSchema) {
+    fn record_costs(&self, costs: &[(&FieldAccess, u64)], schema: &CollectionSchema) {
         if self.rows < ROWS_MIN || costs.is_empty() || costs.len() > PATHS_OF_FILTER_MAX {
             return;
         }
         let mut slots = self.slots.lock();
         slots.retain(|slot| slot.schema_version >= schema.version);
-        for (access, cost) in costs {
+        for &(access, cost) in costs {
             if let Some(slot) = touch(&mut slots, access, schema) {
                 slot.spent = slot.spent.saturating_add(cost);
                 continue;
@@ -272,7 +286,7 @@ impl Dictionaries {
     }
 
     /// Like [`Self::build_due`], for the fields and paths that are wanted.
-    pub(super) fn build_due_among(
+    fn build_due_among(
         &self,
         is_wanted: &dyn Fn(&FieldAccess) -> bool,
         schema: &CollectionSchema,

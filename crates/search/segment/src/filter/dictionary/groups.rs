@@ -54,9 +54,8 @@ impl Dictionaries {
         let accesses = group_by
             .accesses()
             .filter(|it| plan::can_have_dictionary(it));
-        self.record_costs(accesses.map(|access| (access, cost)).collect(), schema);
-        let is_grouped = |access: &FieldAccess| group_by.accesses().any(|it| it == access);
-        self.build_due_among(&is_grouped, schema, source, cancel);
+        let costs: Vec<_> = accesses.map(|access| (access, cost)).collect();
+        self.record_and_build(&costs, schema, source, cancel);
 
         // A strict cast puts a null column and a missing key into different groups, but they have one code.
         let is_strict = group_by.cast.as_ref().is_some_and(|cast| cast.is_strict);

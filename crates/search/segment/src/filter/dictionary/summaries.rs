@@ -10,7 +10,7 @@ use holdfast_types::{CollectionSchema, DataType};
 use super::{CodeSet, Dictionaries, Dictionary, Entry, Kind, Source, plan};
 use crate::{
     Cell, Direction, GroupValue, Input, MatchingPart, SortKey, SummaryQuery,
-    filter::operand::Scalar,
+    filter::operand::Scalar, is_sortable,
 };
 
 /// The most sort keys of one query whose dictionaries narrow its rows.
@@ -38,8 +38,7 @@ impl Dictionaries {
         let record = |inputs: &[Input], rows: usize| {
             let read: Vec<_> = inputs.iter().filter_map(|it| access(it, schema)).collect();
             let costs = read.iter().map(|it| (it, read_cost(it) * rows as u64));
-            self.record_costs(costs.collect(), schema);
-            self.build_due_among(&|it| read.contains(it), schema, source, cancel);
+            self.record_and_build(&costs.collect::<Vec<_>>(), schema, source, cancel);
         };
         let dictionary_of = |input: &Input| self.get(&access(input, schema)?, schema);
         match &query.order {
@@ -71,14 +70,9 @@ impl Dictionaries {
 /// The field or path of an input, if a dictionary can give its values.
 fn access(input: &Input, schema: &CollectionSchema) -> Option<FieldAccess> {
     let field = schema.field_by_id(input.field())?;
-    let is_scalar = field.data_type.is_numeric()
-        || matches!(
-            field.data_type,
-            DataType::Bool | DataType::VarChar | DataType::Timestamptz
-        );
     match input.json_path() {
         Some(access) => plan::can_have_dictionary(access).then(|| access.clone()),
-        None => is_scalar.then(|| FieldAccess::column(field)),
+        None => is_sortable(&field.data_type).then(|| FieldAccess::column(field)),
     }
 }
 
