@@ -4,10 +4,10 @@ use std::cmp::Ordering;
 
 use arrow_array::{
     Array, BooleanArray, Float32Array, Float64Array, Int8Array, Int16Array, Int32Array, Int64Array,
-    RecordBatch, StringArray,
+    StringArray,
 };
 use holdfast_expr::predicate::compare_int_float;
-use holdfast_types::{FieldId, Pk, columns};
+use holdfast_types::Pk;
 use serde_json::Value as Json;
 
 use crate::{GroupValue, SegmentError};
@@ -56,15 +56,6 @@ impl Cell {
             "a column of {} has no scalar values",
             column.data_type()
         )))
-    }
-
-    /// The values of a field in a batch.
-    ///
-    /// # Errors
-    /// As [`Self::of_column`]; [`SegmentError::UnknownField`] if the batch lacks the field.
-    pub fn of_field(batch: &RecordBatch, field: FieldId) -> Result<Vec<Self>, SegmentError> {
-        let column = columns::column(batch, field).ok_or(SegmentError::UnknownField(field))?;
-        Self::of_column(&**column)
     }
 
     /// The value of a JSON path. A missing value is null. As in filters, 1.0 is the same as 1, and an
