@@ -1,15 +1,40 @@
 //! Bit sets, and which rows a search may return.
 
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
 use roaring::RoaringBitmap;
 
 use crate::kernel::with_wide_vectors;
 
 /// A bit set of fixed length.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub struct BitSet {
+    /// Changed only through [`Self::words_mut`].
     words: Vec<u64>,
     len: usize,
+    /// The number of set bits, or [`NOT_COUNTED`]. Each step of planning a search asks for it.
+    count: AtomicUsize,
 }
+
+const NOT_COUNTED: usize = usize::MAX;
+
+impl Clone for BitSet {
+    fn clone(&self) -> Self {
+        Self {
+            words: self.words.clone(),
+            len: self.len,
+            count: AtomicUsize::new(self.count.load(Relaxed)),
+        }
+    }
+}
+
+impl PartialEq for BitSet {
+    fn eq(&self, other: &Self) -> bool {
+        self.len == other.len && self.words == other.words
+    }
+}
+
+impl Eq for BitSet {}
 
 impl BitSet {
     /// Creates a set of `len` bits that are all clear.
@@ -18,18 +43,14 @@ impl BitSet {
         Self {
             words: vec![0; len.div_ceil(64)],
             len,
+            count: AtomicUsize::new(0),
         }
     }
 
     /// Creates a set of `len` bits that are all set.
     #[must_use]
     pub fn full(len: usize) -> Self {
-        let mut bits = Self {
-            words: vec![u64::MAX; len.div_ceil(64)],
-            len,
-        };
-        bits.clear_tail();
-        bits
+        Self::from_words(vec![u64::MAX; len.div_ceil(64)], len)
     }
 
     /// Bits from little-endian words: bit `i` is bit `i % 64` of word `i / 64`. Missing words count
@@ -37,7 +58,11 @@ impl BitSet {
     #[must_use]
     pub fn from_words(mut words: Vec<u64>, len: usize) -> Self {
         words.resize(len.div_ceil(64), 0);
-        let mut bits = Self { words, len };
+        let mut bits = Self {
+            words,
+            len,
+            count: AtomicUsize::new(NOT_COUNTED),
+        };
         bits.clear_tail();
         bits
     }
@@ -50,7 +75,7 @@ impl BitSet {
         let mut buffer = [0; 256];
         while let some @ [_, ..] = rows.next_many(&mut buffer) {
             for &row in some.iter().take_while(|&&row| (row as usize) < len) {
-                bits.words[row as usize / 64] |= 1 << (row % 64);
+                bits.words_mut()[row as usize / 64] |= 1 << (row % 64);
             }
         }
         bits
@@ -65,12 +90,12 @@ impl BitSet {
         with_wide_vectors(
             #[inline(always)]
             || {
-                for (word, values) in bits.words.iter_mut().zip(whole) {
+                for (word, values) in bits.words_mut().iter_mut().zip(whole) {
                     *word = values.iter().enumerate().fold(0, add);
                 }
             },
         );
-        if let Some(last) = bits.words.get_mut(whole.len()) {
+        if let Some(last) = bits.words_mut().get_mut(whole.len()) {
             *last = rest.iter().enumerate().fold(0, add);
         }
         bits
@@ -94,13 +119,18 @@ impl BitSet {
         self.len == 0
     }
 
-    /// Number of set bits.
+    /// Number of set bits. They are counted once after each change.
     #[must_use]
     pub fn count(&self) -> usize {
-        with_wide_vectors(
-            #[inline(always)]
-            || self.words.iter().map(|w| w.count_ones() as usize).sum(),
-        )
+        let mut count = self.count.load(Relaxed);
+        if count == NOT_COUNTED {
+            count = with_wide_vectors(
+                #[inline(always)]
+                || self.words.iter().map(|w| w.count_ones() as usize).sum(),
+            );
+            self.count.store(count, Relaxed);
+        }
+        count
     }
 
     /// Whether bit `i` is set; bits past the end are clear.
@@ -119,7 +149,7 @@ impl BitSet {
     #[inline]
     pub fn set(&mut self, i: usize) {
         assert!(i < self.len, "bit {i} of {}", self.len);
-        self.words[i / 64] |= 1 << (i % 64);
+        self.words_mut()[i / 64] |= 1 << (i % 64);
     }
 
     /// Clears bit `i`.
@@ -129,7 +159,7 @@ impl BitSet {
     #[inline]
     pub fn clear(&mut self, i: usize) {
         assert!(i < self.len, "bit {i} of {}", self.len);
-        self.words[i / 64] &= !(1 << (i % 64));
+        self.words_mut()[i / 64] &= !(1 << (i % 64));
     }
 
     /// Whether all set bits are set in `other` too.
@@ -148,7 +178,7 @@ impl BitSet {
     /// If the lengths differ.
     pub fn and(&mut self, other: &Self) {
         assert_eq!(self.len, other.len, "bit sets of different length");
-        for (a, b) in self.words.iter_mut().zip(&other.words) {
+        for (a, b) in self.words_mut().iter_mut().zip(&other.words) {
             *a &= b;
         }
     }
@@ -159,7 +189,7 @@ impl BitSet {
     /// If the lengths differ.
     pub fn or(&mut self, other: &Self) {
         assert_eq!(self.len, other.len, "bit sets of different length");
-        for (a, b) in self.words.iter_mut().zip(&other.words) {
+        for (a, b) in self.words_mut().iter_mut().zip(&other.words) {
             *a |= b;
         }
     }
@@ -170,14 +200,14 @@ impl BitSet {
     /// If the lengths differ.
     pub fn and_not(&mut self, other: &Self) {
         assert_eq!(self.len, other.len, "bit sets of different length");
-        for (a, b) in self.words.iter_mut().zip(&other.words) {
+        for (a, b) in self.words_mut().iter_mut().zip(&other.words) {
             *a &= !b;
         }
     }
 
     /// Inverts every bit.
     pub fn negate(&mut self) {
-        for w in &mut self.words {
+        for w in self.words_mut() {
             *w = !*w;
         }
         self.clear_tail();
@@ -199,9 +229,16 @@ impl BitSet {
 
     /// The same positions as [`Self::ones`], several times as fast.
     pub(crate) fn positions(&self) -> Vec<u32> {
-        /// Positions are written this many at a time, even if fewer bits are set, because a branch
-        /// on a word's bit count is unpredictable.
-        const GROUP: usize = 8;
+        if self.count() < 2 * self.words.len() {
+            self.positions_in_groups::<2>()
+        } else {
+            self.positions_in_groups::<8>()
+        }
+    }
+
+    /// Writes `GROUP` positions at a time, even if fewer bits are set, because a branch on a word's
+    /// bit count is unpredictable.
+    fn positions_in_groups<const GROUP: usize>(&self) -> Vec<u32> {
         let mut positions = vec![0; self.count() + GROUP];
         let mut len = 0;
         with_wide_vectors(
@@ -238,11 +275,18 @@ impl BitSet {
         self.words
     }
 
+    #[inline]
+    fn words_mut(&mut self) -> &mut [u64] {
+        *self.count.get_mut() = NOT_COUNTED;
+        &mut self.words
+    }
+
     fn clear_tail(&mut self) {
-        if !self.len.is_multiple_of(64)
-            && let Some(last) = self.words.last_mut()
+        let used = self.len % 64;
+        if used > 0
+            && let Some(last) = self.words_mut().last_mut()
         {
-            *last &= (1 << (self.len % 64)) - 1;
+            *last &= (1 << used) - 1;
         }
     }
 }
@@ -317,13 +361,45 @@ mod tests {
     #[test]
     fn values_bits_and_rows_name_the_same_positions() {
         // A bitmap keeps up to 4,096 rows of 65,536 as a list, and more as bits.
-        for (len, step) in [(0, 1), (63, 2), (64, 1), (131_072, 16), (140_001, 3)] {
+        for (len, step) in [
+            (0, 1),
+            (63, 2),
+            (64, 1),
+            (9_000, 40),
+            (131_072, 16),
+            (140_001, 3),
+        ] {
             let values: Vec<u32> = (0..len).collect();
             let bits = BitSet::from_values(&values, |value| value % step == 0);
             let rows: RoaringBitmap = (0..len).step_by(step as usize).collect();
             assert_eq!(bits.to_rows(), rows);
             assert!(rows.iter().eq(bits.positions()));
             assert_eq!(BitSet::from_rows(&rows, len as usize), bits);
+        }
+    }
+
+    #[test]
+    fn the_count_follows_every_change() {
+        let of = |rows: &[u32]| BitSet::from_rows(&rows.iter().copied().collect(), 128);
+        let changes: [&dyn Fn(&mut BitSet); 7] = [
+            &|bits| bits.set(3),
+            &|bits| bits.or(&of(&[4, 5, 6, 70])),
+            &|bits| bits.clear(4),
+            &|bits| bits.and_not(&of(&[70])),
+            &BitSet::negate,
+            &|bits| bits.and(&of(&[1, 2, 3])),
+            &|bits| *bits = BitSet::from_values(&[1; 64], |value| value == 1),
+        ];
+        let mut bits = BitSet::new(128);
+        for (change, count) in changes.into_iter().zip([1, 5, 4, 3, 125, 2, 64]) {
+            change(&mut bits);
+            let not_counted = bits.clone();
+            assert_eq!(bits.count(), count);
+            assert_eq!(bits, not_counted);
+            assert!(
+                bits.ones()
+                    .eq(bits.positions().into_iter().map(|it| it as usize))
+            );
         }
     }
 

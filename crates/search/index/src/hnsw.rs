@@ -21,12 +21,14 @@
 //! | [`tuning`]      | what searches for a sample of the rows show about an index                 |
 //! | [`distances`]   | distances from a query to nodes, by codes or by vectors                    |
 //! | [`walk`]        | walks over links                                                           |
-//! | [`block_walk`]  | walks over blocks                                                          |
-//! | [`widening`]    | walks of both kinds that can go on with a wider beam                       |
+//! | [`block_walk`]  | walks over blocks that rank nodes by 1-bit estimates                       |
+//! | [`screened_walk`] | walks over blocks that rank nodes by 8-bit codes                         |
+//! | [`widening`]    | walks that can go on with a wider beam                                     |
 //! | [`evidence`]    | what a beam shows about the hits that it lacks                             |
 //! | [`target`]      | widens a walk until it reaches a recall                                    |
 //! | [`calibrate`]   | measures what evidence each recall takes                                   |
 //! | [`pool`]        | the nearest nodes that a walk has found                                    |
+//! | [`selection`]   | the nearest nodes that a scan has found                                    |
 //! | [`visited`]     | the nodes that a walk has visited                                          |
 
 mod beyond;
@@ -43,7 +45,9 @@ mod layout;
 mod pool;
 mod quantizer;
 mod rescore;
+mod screened_walk;
 mod search;
+mod selection;
 mod sign_blocks;
 mod sign_codes;
 mod sign_scan;

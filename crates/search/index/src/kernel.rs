@@ -64,7 +64,7 @@ pub(crate) fn prefers_avx512() -> bool {
 /// Runs `work`, compiled for AVX2 if the processor has it. For plain loops, which then use registers
 /// of twice the size. Closures and what they call must be inlined for that. Results are the same.
 #[inline(always)]
-pub(crate) fn with_wide_vectors<T>(work: impl FnOnce() -> T) -> T {
+pub fn with_wide_vectors<T>(work: impl FnOnce() -> T) -> T {
     #[cfg(target_arch = "x86_64")]
     {
         #[target_feature(enable = "avx2,bmi1,popcnt")]

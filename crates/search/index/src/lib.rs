@@ -57,6 +57,7 @@ pub use hnsw::{
     MergedIndex, build_bytes, build_hnsw, calibrate_hnsw, lay_out_fast,
 };
 pub use ivf::{IvfIndex, IvfParams, IvfSearch, build_ivf, calibrate_ivf};
+pub use kernel::with_wide_vectors;
 pub use max_sim::ListQuery;
 pub use ranges::{FileBlock, MissingBlocks, RangedFile, ReadError, read_unverified};
 pub use rtree::{RTreeIndex, build_rtree};

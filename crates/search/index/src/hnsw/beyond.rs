@@ -10,7 +10,7 @@ use super::{
     rescore::{MARGIN_SAMPLE, Rescore},
     search::{Answer, Search},
     walk::{Candidate, NodeDistance, RangeWalkParams, Side, nearest_beyond},
-    widening::Widening,
+    widening::{BlockUse, Widening},
 };
 use crate::{
     calibration::RecallTarget,
@@ -72,7 +72,8 @@ impl Search<'_> {
         query: &[f32],
         by_codes: &CodeDistances<'_>,
     ) -> Result<Option<usize>, Cancelled> {
-        let mut walk = Widening::new(self.index, query, by_codes, self.tuning.blocks_serve);
+        let block_use = self.tuning.blocks_serve.then_some(BlockUse::Screening);
+        let mut walk = Widening::new(self.index, query, by_codes, block_use);
         for width in COUNTING_WIDTHS {
             let beam = walk.widen(width, self.cancel)?;
             let nearer = &beam[..beam.partition_point(|it| it.distance <= bound)];

@@ -10,7 +10,7 @@ use super::{
     target::{ROWS_PER_SLOT, last_step},
     tuning::{RowDistances, Without},
     walk::{Candidate, NodeDistance},
-    widening::Widening,
+    widening::{BlockUse, Widening},
 };
 use crate::{
     allow::AllowedRows,
@@ -192,7 +192,8 @@ impl Walks<'_> {
             others.chain(&outliers).filter(counts).count().min(limit)
         };
 
-        let mut walk = Widening::new(index, query, distance, self.by_blocks);
+        let block_use = self.by_blocks.then_some(BlockUse::Ranking);
+        let mut walk = Widening::new(index, query, distance, block_use);
         let mut judge = Judge::new(index, query);
         let mut traces = Trace::all_of(sample);
         let mut width = 0;

@@ -69,6 +69,12 @@ impl Pool {
         self.distance_at(self.width - 1)
     }
 
+    /// By how much distances grow in the last third of the slots. Never NaN.
+    #[inline(always)]
+    pub(super) fn span_of_last_third(&self) -> f32 {
+        (self.farthest() - self.distance_at(self.width * 2 / 3)).max(0.0)
+    }
+
     /// Whether a node at this distance is worth inserting.
     #[inline(always)]
     pub(super) fn admits(&self, distance: f32) -> bool {
@@ -121,11 +127,17 @@ impl Pool {
 
     /// Like [`Self::peek`], and marks the node as chosen.
     #[inline(always)]
-    pub(super) fn choose(&mut self) -> Option<u32> {
-        let node = self.peek()?.node;
+    pub(super) fn choose_candidate(&mut self) -> Option<Candidate> {
+        let candidate = self.peek()?;
         let entry = &mut self.groups.as_flattened_mut()[self.next];
         *entry = f64::from_bits(entry.to_bits() | CHOSEN);
-        Some(node)
+        Some(candidate)
+    }
+
+    /// The node of [`Self::choose_candidate`].
+    #[inline(always)]
+    pub(super) fn choose(&mut self) -> Option<u32> {
+        self.choose_candidate().map(|candidate| candidate.node)
     }
 
     /// The position that [`Self::choose`] has reached. Valid only until the pool changes.
@@ -149,6 +161,41 @@ impl Pool {
         self.groups.as_flattened()[position.min(self.len)..self.len]
             .iter()
             .map(|&entry| unpack(entry))
+    }
+}
+
+/// A pool that also remembers the nodes for which it had no room, so that it can grow.
+pub(super) struct Beam {
+    pub(super) pool: Pool,
+    offered: Vec<Candidate>,
+}
+
+impl Beam {
+    /// Creates an empty beam with one slot.
+    pub(super) fn new() -> Self {
+        Self {
+            pool: Pool::new(1),
+            offered: Vec::with_capacity(1024),
+        }
+    }
+
+    /// Adds a node that has not been offered before.
+    #[inline(always)]
+    pub(super) fn offer(&mut self, candidate: Candidate) {
+        self.offered.push(candidate);
+        if self.pool.admits(candidate.distance) {
+            self.pool.insert(candidate);
+        }
+    }
+
+    /// Grows the pool to `width` slots, and fills the new ones with nodes that had no room.
+    pub(super) fn widen(&mut self, width: usize) {
+        let reached = self.pool.widen(width);
+        for &candidate in self.offered.iter().rev() {
+            if self.pool.admits(candidate.distance) & (candidate.distance > reached) {
+                self.pool.insert(candidate);
+            }
+        }
     }
 }
 

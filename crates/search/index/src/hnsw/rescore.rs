@@ -13,7 +13,7 @@ use super::{
     blind_spots::{BlindSpots, LINKS_KEPT},
     search::Search,
     visited::Visited,
-    walk::{Candidate, NodeDistance, scan},
+    walk::{Candidate, NodeDistance},
 };
 use crate::{
     estimates::{Estimate, Estimates, ROWS_AHEAD},
@@ -175,13 +175,16 @@ impl<'a> Rescore<'a> {
         Ok(ruled_out)
     }
 
-    /// Rescores the `nodes` that codes do not rule out. All of them must pass the filter.
-    pub(super) fn add_all(&mut self, nodes: &[u32]) -> Result<(), Cancelled> {
-        scan(nodes, self.distance, self.search.cancel, |candidate| {
+    /// Rescores the candidates that codes do not rule out. They may have any order, and must pass
+    /// the filter.
+    pub(super) fn add_all(&mut self, candidates: &[Candidate]) -> Result<(), Cancelled> {
+        for &candidate in candidates {
             if candidate.distance <= self.bound(1.0) {
+                self.search.cancel.check()?;
                 self.offer(candidate);
             }
-        })
+        }
+        Ok(())
     }
 
     /// Rescores the near-duplicates of the nodes so far and of the walk's detours, transitively,

@@ -12,12 +12,13 @@ use super::{
     distances::{CodeDistances, ExactDistances},
     index::{HnswIndex, NeighbourCodes},
     rescore::Rescore,
+    selection::Selection,
     sign_scan,
     tuning::Tuning,
     walk::{
-        Candidate, FilteredWalkParams, NodeDistance, NodeFilter, nearest, nearest_of,
-        nearest_passing,
+        Candidate, FilteredWalkParams, NodeDistance, NodeFilter, nearest, nearest_passing, scan,
     },
+    widening::{BlockUse, Widening},
 };
 use crate::{
     allow::{AllowedRows, BitSet},
@@ -47,7 +48,10 @@ const VECTORS_PER_PLACE: usize = 4;
 /// A walk is repeated with this many extra slots per slot of its beam if the query is far from all
 /// rows, or if near-duplicates fill the beam.
 const EXTRA_PER_PLACE: usize = 3;
-/// For each hit beyond this number, a walk over blocks needs two slots of `ef`.
+/// From this beam width on, a [screened walk](super::screened_walk) is faster than one that ranks
+/// nodes by 1-bit estimates.
+const SCREENED_WIDTH_MIN: usize = 96;
+/// For each hit beyond this number, a walk that ranks by 1-bit estimates needs two slots of `ef`.
 const HITS_ESTIMATED_WELL: usize = 10;
 /// Rows compared between two checks of the cancel flag.
 const ROWS_PER_POLL: usize = 1024;
@@ -129,16 +133,11 @@ impl Search<'_> {
                 None => self.hits_beyond_by_codes(bound, &by_vectors, &by_codes),
             };
         }
-        // The more hits, the closer together the last of them are, and the more of them are estimated
-        // too far.
-        let by_blocks = self.tuning.blocks_serve && self.ef + HITS_ESTIMATED_WELL >= 2 * self.k;
-        let walk = |extra| match (self.target, index.neighbours().zip(index.codes())) {
-            (Some(target), _) => self.walk_to_target(target, extra, &wide, &by_codes),
+        let walk = |extra| match self.target {
+            Some(target) => self.walk_to_target(target, extra, &wide, &by_codes),
             // A repeated, wider walk does not use blocks, because their estimates guide it worse.
-            (None, Some((neighbours, codes))) if extra == 0 && by_blocks => {
-                self.walk_blocks(neighbours, &wide, codes.mean.get(), &by_codes)
-            }
-            _ => self.walk(extra, &by_codes),
+            None if extra > 0 => self.walk(extra, &by_codes),
+            None => self.first_walk(&wide, &by_codes),
         };
         match self.walk_wide_enough(walk, &wide, &by_codes, exact)? {
             Some(hits) => Ok((hits, SearchMethod::Graph)),
@@ -211,7 +210,37 @@ impl Search<'_> {
         self.index.len() <= width.saturating_mul(ROWS_PER_PLACE)
     }
 
-    /// The nearest allowed nodes, by a walk over blocks. `None` if a scan is the better choice.
+    /// The nearest allowed nodes, by the fastest walk for a fixed beam width. `None` if a scan is the
+    /// better choice.
+    fn first_walk(
+        &self,
+        query: &[f32],
+        distance: &CodeDistances<'_>,
+    ) -> Result<Option<Vec<Candidate>>, Cancelled> {
+        let index = self.index;
+        let neighbours = index.neighbours().filter(|_| self.tuning.blocks_serve);
+        let Some((neighbours, codes)) = neighbours.zip(index.codes()) else {
+            return self.walk(0, distance);
+        };
+        // The more hits, the closer together the last of them are, and the more of them are estimated
+        // too far.
+        let estimates_can_rank = self.ef + HITS_ESTIMATED_WELL >= 2 * self.k;
+        match self.allow {
+            AllowedRows::All if !estimates_can_rank || self.ef >= SCREENED_WIDTH_MIN => {
+                let mut walk = Widening::new(index, query, distance, Some(BlockUse::Screening));
+                let found = walk.widen(self.ef, self.cancel)?.to_vec();
+                self.distances.update(|count| count + walk.estimates());
+                Ok(self.if_enough(Some(found), index.len()))
+            }
+            _ if estimates_can_rank => {
+                self.walk_blocks(neighbours, query, codes.mean.get(), distance)
+            }
+            _ => self.walk(0, distance),
+        }
+    }
+
+    /// The nearest allowed nodes, by a walk that ranks them by 1-bit estimates.
+    /// `None` if a scan is the better choice.
     fn walk_blocks<D: NodeDistance>(
         &self,
         neighbours: &NeighbourCodes,
@@ -265,8 +294,22 @@ impl Search<'_> {
 
     /// Compares the codes of all allowed rows, and the vectors of those that codes do not rule out.
     fn scan_codes(&self, distance: &CodeDistances<'_>, exact: &dyn Fn(usize) -> f32) -> Answer {
-        let possible = sign_scan::possible_hits(self, distance)?;
-        let mut nodes = possible.unwrap_or_else(|| self.allowed_rows());
+        let compared = match sign_scan::possible_hits(self, distance)? {
+            Some(possible) => possible,
+            None => self.compare_allowed(distance)?,
+        };
+        let keep = self.k + self.spare();
+        let nearest = Selection::of(&compared, keep).into_sorted();
+        let mut rescore = Rescore::new(self, exact, distance)?;
+        if !rescore.add(&nearest)? && compared.len() > keep {
+            rescore.add_all(&compared)?;
+        }
+        Ok((rescore.into_hits(), SearchMethod::CodeScan))
+    }
+
+    /// All allowed nodes, with their distances by codes.
+    fn compare_allowed(&self, distance: &CodeDistances<'_>) -> Result<Vec<Candidate>, Cancelled> {
+        let mut nodes = self.allowed_rows();
         // If every row is scanned, no mapping to nodes is needed, and node order is faster to read.
         if nodes.len() < self.index.len() {
             let node_of = self.index.nodes();
@@ -274,13 +317,9 @@ impl Search<'_> {
                 *row = node_of[*row as usize];
             }
         }
-        let keep = self.k + self.spare();
-        let nearest = nearest_of(&nodes, keep, distance, self.cancel)?;
-        let mut rescore = Rescore::new(self, exact, distance)?;
-        if !rescore.add(&nearest)? && nodes.len() > keep {
-            rescore.add_all(&nodes)?;
-        }
-        Ok((rescore.into_hits(), SearchMethod::CodeScan))
+        let mut compared = Vec::new();
+        scan(&nodes, distance, self.cancel, &mut compared)?;
+        Ok(compared)
     }
 
     /// The data rows that are allowed, ascending.

@@ -264,13 +264,11 @@ impl Table {
     /// Puts up to 32 rows into a block. Its other slots get the first row of the table.
     #[inline(always)]
     pub(super) fn gather(&self, rows: &[u32], block: &mut [u32]) {
-        let padded = || std::array::from_fn(|i| rows.get(i).copied().unwrap_or(0));
-        let rows = rows.first_chunk().copied().unwrap_or_else(padded);
-        gather(
-            self.rows.words.as_chunks().0,
-            &rows,
-            block.as_chunks_mut().0,
-        );
+        let rows = match rows.first_chunk() {
+            Some(rows) => rows,
+            None => &std::array::from_fn(|i| rows.get(i).copied().unwrap_or(0)),
+        };
+        gather(self.rows.words.as_chunks().0, rows, block.as_chunks_mut().0);
     }
 
     #[inline(always)]

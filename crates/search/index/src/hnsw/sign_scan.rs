@@ -6,11 +6,11 @@
 use super::{
     distances::CodeDistances,
     index::HnswIndex,
-    pool::Pool,
     search::Search,
+    selection::Selection,
     sign_blocks::{GATHER_COST, StoredBlocks},
     sign_codes::{Query, SignCodes, Table},
-    walk::{Candidate, NodeDistance, nearest_of},
+    walk::{Candidate, NodeDistance, scan},
 };
 use crate::{
     aligned::Aligned,
@@ -117,11 +117,12 @@ fn deviations(target: Option<RecallTarget>) -> f32 {
     })
 }
 
-/// The allowed data rows that may be hits, ascending. `None` if 1-bit codes save no time, or are not there yet.
+/// The allowed nodes that may be hits, with their distances by 8-bit codes. `None` if 1-bit codes
+/// save no time, or are not there yet.
 pub(super) fn possible_hits(
     search: &Search<'_>,
     distance: &CodeDistances<'_>,
-) -> Result<Option<Vec<u32>>, Cancelled> {
+) -> Result<Option<Vec<Candidate>>, Cancelled> {
     let index = search.index;
     let count = search.allowed();
     let saves_time = 3 * index.sign_scan_cost(count, search.k) < 2 * count;
@@ -146,10 +147,10 @@ pub(super) fn possible_hits(
         query,
         rows,
         allowed,
-        best: Pool::new(2 * search.k + FIRST_EXTRA),
+        best: Selection::new(2 * search.k + FIRST_EXTRA, count),
         least: Vec::with_capacity(rows.len().div_ceil(ROWS)),
     };
-    let rows = with_wide_vectors(
+    let possible = with_wide_vectors(
         #[inline(always)]
         || {
             match &stored {
@@ -159,9 +160,9 @@ pub(super) fn possible_hits(
             scan.finish()
         },
     )?;
-    let ruled_out = count.saturating_sub(rows.len());
+    let ruled_out = count.saturating_sub(possible.len());
     search.distances.update(|sum| sum + ruled_out as u64);
-    Ok(Some(rows))
+    Ok(Some(possible))
 }
 
 /// A scan in progress.
@@ -173,7 +174,7 @@ struct Scan<'a> {
     rows: &'a [u32],
     allowed: &'a BitSet,
     /// The positions of the allowed rows with the best estimates.
-    best: Pool,
+    best: Selection,
     /// For each block so far, the least distance that each of its rows can have.
     least: Vec<[f32; ROWS]>,
 }
@@ -210,16 +211,16 @@ impl Scan<'_> {
         self.search.cancel.check()?;
         let first = self.least.len() * ROWS;
         prefetch(&self.rows[first..self.rows.len().min(first + ROWS)]);
-        let farthest = self.best.farthest();
+        let cutoff = self.best.cutoff();
         let mut estimates = [0.0; ROWS];
         let mut least = [0.0; ROWS];
         self.query.estimate(block, &mut estimates, &mut least);
         self.least.push(least);
-        for i in ones(greater(&[farthest; ROWS], &estimates)) {
+        for i in ones(greater(&[cutoff; ROWS], &estimates)) {
             if self.allowed_row(first + i).is_some() {
                 let distance = estimates[i];
                 let node = (first + i) as u32;
-                self.best.insert(Candidate { distance, node });
+                self.best.offer(Candidate { distance, node });
             }
         }
         Ok(())
@@ -232,29 +233,47 @@ impl Scan<'_> {
         self.allowed.get(row as usize).then_some(row)
     }
 
-    /// The allowed rows that their estimates do not rule out.
+    /// Compares the allowed rows that their estimates do not rule out.
     #[inline(always)]
-    fn finish(mut self) -> Result<Vec<u32>, Cancelled> {
+    fn finish(mut self) -> Result<Vec<Candidate>, Cancelled> {
         let search = self.search;
-        let nodes = self.search.index.nodes();
-        let mut first = Vec::with_capacity(2 * search.k + FIRST_EXTRA);
-        for position in self.best.nodes_from(0).map(|it| it.node as usize) {
-            self.least.as_flattened_mut()[position] = f32::NEG_INFINITY;
-            first.push(nodes[self.rows[position] as usize]);
+        let node_of = search.index.nodes();
+        let mut nodes = Vec::with_capacity(self.rows.len().min(KEPT_PER_HIT * search.k));
+        let mut compared = Vec::with_capacity(nodes.capacity());
+        // For each block, a bit for each of its rows that is compared first.
+        let mut are_first = vec![0_u32; self.least.len()];
+        for position in self.best.nearest().map(|it| it.node as usize) {
+            are_first[position / ROWS] |= 1 << (position % ROWS);
+            nodes.push(node_of[self.rows[position] as usize]);
         }
-        // Skip outliers, whose codes may make them seem much nearer than they are.
-        first.retain(|node| !search.blind_spots.outliers().contains(node));
-        let hits = nearest_of(&first, search.k, self.distance, search.cancel)?;
-        let bound = hits.get(search.k - 1).map_or(f32::INFINITY, |last| {
-            last.distance + CODE_DEVIATIONS * self.distance.deviation(last.distance)
-        });
-        let mut kept = Vec::with_capacity(KEPT_PER_HIT * search.k);
-        for (at, least) in self.least.iter().enumerate() {
-            for i in ones(!greater(least, &[bound; ROWS])) {
-                kept.extend(self.allowed_row(at * ROWS + i));
+        scan(&nodes, self.distance, search.cancel, &mut compared)?;
+
+        let bound = self.bound(&compared);
+        nodes.clear();
+        for (at, (least, are_first)) in self.least.iter().zip(are_first).enumerate() {
+            for i in ones(!greater(least, &[bound; ROWS]) & !are_first) {
+                let row = self.allowed_row(at * ROWS + i);
+                nodes.extend(row.map(|row| node_of[row as usize]));
             }
         }
-        Ok(kept)
+        scan(&nodes, self.distance, search.cancel, &mut compared)?;
+        Ok(compared)
+    }
+
+    /// The distance beyond which no row is a hit, judged by the rows that have been compared.
+    fn bound(&self, compared: &[Candidate]) -> f32 {
+        let k = self.search.k;
+        // Skip outliers, whose codes may make them seem much nearer than they are.
+        let outliers = self.search.blind_spots.outliers();
+        let mut reliable = compared.to_vec();
+        reliable.retain(|it| !outliers.contains(&it.node));
+        let last = Selection::of(&reliable, k).nearest().max();
+        match last {
+            Some(last) if reliable.len() >= k => {
+                last.distance + CODE_DEVIATIONS * self.distance.deviation(last.distance)
+            }
+            _ => f32::INFINITY,
+        }
     }
 }
 

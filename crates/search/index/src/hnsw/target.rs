@@ -7,7 +7,7 @@ use super::{
     index::HnswIndex,
     search::Search,
     walk::{Candidate, NodeDistance},
-    widening::Widening,
+    widening::{BlockUse, Widening},
 };
 use crate::{
     allow::AllowedRows,
@@ -17,9 +17,9 @@ use crate::{
 
 /// A scan compares the codes of this number of rows in the time that a slot of the beam costs.
 pub(super) const ROWS_PER_SLOT: usize = 36;
-/// Maximum number of hits for a walk over blocks. For more, it is no faster than a walk over links,
-/// and misses more of the last hits.
-const BLOCKS_LIMIT_MAX: usize = 40;
+/// Maximum number of hits for [`BlockUse::Ranking`]. For more, screening is faster, and misses fewer
+/// of the last hits.
+const RANKING_LIMIT_MAX: usize = 40;
 /// Maximum beam width. In a wider beam, making room for a node takes longer than finding it.
 const WIDTH_MAX: usize = 8_192;
 /// Minimum beam width in a range with a lower bound. Such a search may be a page of an iterator,
@@ -91,16 +91,21 @@ impl Search<'_> {
         let limit = target.limit.clamp(1, self.k);
         let is_filtered = matches!(self.allow, AllowedRows::Bits(_));
         let has_blocks = index.neighbours().is_some() && self.tuning.blocks_serve;
-        let by_blocks = has_blocks && extra == 0 && limit <= BLOCKS_LIMIT_MAX;
-        // Blocks make a beam about one step cheaper.
-        let last = last_step(index.scan_cost(allowed, self.k)) + usize::from(by_blocks);
+        let block_use = match limit {
+            _ if !has_blocks || extra > 0 => None,
+            ..=RANKING_LIMIT_MAX => Some(BlockUse::Ranking),
+            _ => Some(BlockUse::Screening),
+        };
+        // Ranking by estimates makes a beam about one step cheaper.
+        let is_cheaper = block_use == Some(BlockUse::Ranking);
+        let last = last_step(index.scan_cost(allowed, self.k)) + usize::from(is_cheaper);
         let expected = rules.rule(target.recall, index.depth(limit, allowed));
         let mut step = step_of(index.depth(wanted, allowed).max(JUDGED)).max(expected.first_step());
         // The typical width is a mean, which a few long walks raise. Those end in a scan anyway.
         if step.max(step.midpoint(step_of(expected.typical_width()) + 1)) >= last {
             return Ok(None);
         }
-        let mut walk = Widening::new(index, query, distance, by_blocks);
+        let mut walk = Widening::new(index, query, distance, block_use);
         let mut judge = Judge::new(index, query);
         let mut hits = Vec::new();
         let found = loop {

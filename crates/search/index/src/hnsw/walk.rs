@@ -15,8 +15,8 @@ const PREFETCH_AHEAD: usize = 10;
 const SCAN_CHUNK: usize = 512;
 /// The same as [`PREFETCH_AHEAD`], for scans, which know all nodes in advance.
 const SCAN_AHEAD: usize = 16;
-/// A scan that keeps more nodes than this selects them at its end, because inserts take too long.
-const SCAN_POOL_MAX: usize = 1024;
+/// The sign bit of an f32.
+const SIGN: u32 = 1 << 31;
 
 /// The distance from the query to a node.
 pub(super) trait NodeDistance {
@@ -51,16 +51,33 @@ pub(super) struct Candidate {
 }
 
 impl Candidate {
-    fn key(&self) -> (f32, u32) {
-        (self.distance, self.node)
+    /// A number that sorts as the candidate does.
+    #[inline(always)]
+    pub(super) fn key(self) -> u64 {
+        let bits = self.distance.to_bits();
+        let sortable = if bits & SIGN == 0 { bits | SIGN } else { !bits };
+        u64::from(sortable) << 32 | u64::from(self.node)
+    }
+
+    /// The inverse of [`Self::key`].
+    #[inline(always)]
+    pub(super) fn from_key(key: u64) -> Self {
+        let sortable = (key >> 32) as u32;
+        let bits = if sortable & SIGN == 0 {
+            !sortable
+        } else {
+            sortable & !SIGN
+        };
+        Self {
+            distance: f32::from_bits(bits),
+            node: key as u32,
+        }
     }
 }
 
 impl Ord for Candidate {
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        let (a, i) = self.key();
-        let (b, j) = other.key();
-        a.total_cmp(&b).then(i.cmp(&j))
+        self.key().cmp(&other.key())
     }
 }
 
@@ -266,40 +283,14 @@ pub(super) fn nearest_passing<D: NodeDistance>(
     Ok(None)
 }
 
-/// The `keep` nearest of `nodes`, nearest first.
-pub(super) fn nearest_of<D: NodeDistance>(
-    nodes: &[u32],
-    keep: usize,
-    distance: &D,
-    cancel: &Cancel,
-) -> Result<Vec<Candidate>, Cancelled> {
-    if keep > SCAN_POOL_MAX {
-        let mut all = Vec::with_capacity(nodes.len());
-        scan(nodes, distance, cancel, |candidate| all.push(candidate))?;
-        if keep < all.len() {
-            all.select_nth_unstable(keep);
-            all.truncate(keep);
-        }
-        all.sort_unstable();
-        return Ok(all);
-    }
-    let mut found = Pool::new(keep);
-    scan(nodes, distance, cancel, |candidate| {
-        if found.admits(candidate.distance) {
-            found.insert(candidate);
-        }
-    })?;
-    Ok(found.nodes_from(0).collect())
-}
-
-/// Reports each of `nodes` with its distance.
-#[inline(always)]
-pub(super) fn scan<D: NodeDistance + ?Sized>(
+/// Appends each of `nodes` to `compared`, with its distance.
+pub(super) fn scan<D: NodeDistance>(
     nodes: &[u32],
     distance: &D,
     cancel: &Cancel,
-    mut report: impl FnMut(Candidate),
+    compared: &mut Vec<Candidate>,
 ) -> Result<(), Cancelled> {
+    compared.reserve(nodes.len());
     for chunk in nodes.chunks(SCAN_CHUNK) {
         cancel.check()?;
         for &ahead in chunk.iter().take(SCAN_AHEAD) {
@@ -310,7 +301,7 @@ pub(super) fn scan<D: NodeDistance + ?Sized>(
                 distance.prefetch(ahead);
             }
             let distance = distance.distance(node);
-            report(Candidate { distance, node });
+            compared.push(Candidate { distance, node });
         }
     }
     Ok(())

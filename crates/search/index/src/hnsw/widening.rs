@@ -7,7 +7,8 @@ use super::{
     block_walk::{EstimateQuery, width_for},
     blocks::Blocks,
     index::HnswIndex,
-    pool::Pool,
+    pool::{Beam, Pool},
+    screened_walk::ScreenedWalk,
     visited::Visited,
     walk::{Candidate, NodeDistance, Queue},
 };
@@ -20,45 +21,63 @@ use crate::{
     search::{Cancel, Cancelled},
 };
 
+/// What a walk uses the 1-bit estimates of the fast layout for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum BlockUse {
+    /// Estimates rank the nodes of the beam. That is fastest for few hits.
+    Ranking,
+    /// Estimates only [screen](super::screened_walk) the nodes, and 8-bit codes rank them.
+    Screening,
+}
+
 /// A walk in progress.
 pub(super) struct Widening<'a, D> {
-    pool: Pool,
     /// The nodes found so far. Sorted nearest first whenever the walk has ended.
     found: Vec<Candidate>,
     way: Way<'a, D>,
 }
 
 enum Way<'a, D> {
-    Links(OverLinks<'a, D>),
-    Blocks(OverBlocks<'a, D>),
+    Links(Queue<'a, D>, Beam),
+    Screened(ScreenedWalk<'a, D>, Beam),
+    Blocks(OverBlocks<'a, D>, Pool),
 }
 
 impl<'a, D: NodeDistance> Widening<'a, D> {
-    /// Walks over blocks if the index has them and `by_blocks` is set. `query` is the result of
+    /// Walks over blocks if the index has them and `block_use` is set. `query` is the result of
     /// [`crate::rows::float_query`].
     pub(super) fn new(
         index: &'a HnswIndex,
         query: &[f32],
         distance: &'a D,
-        by_blocks: bool,
+        block_use: Option<BlockUse>,
     ) -> Self {
         let start = index.start(distance);
-        let way = match index.neighbours().zip(index.codes()) {
-            Some((neighbours, codes)) if by_blocks => Way::Blocks(OverBlocks {
-                blocks: neighbours.blocks(),
-                query: neighbours.query(query, codes.mean.get(), index.metric()),
-                distance,
-                start: Some(start),
-                visited: Visited::take(index.len()),
-                estimated: Vec::with_capacity(64),
-            }),
-            _ => Way::Links(OverLinks {
-                queue: Queue::new(index.base(), start, distance),
-                compared: Vec::with_capacity(1024),
-            }),
+        let way = match (block_use, index.neighbours(), index.codes()) {
+            (Some(block_use), Some(neighbours), Some(codes)) => {
+                let blocks = neighbours.blocks();
+                let query = neighbours.query(query, codes.mean.get(), index.metric());
+                match block_use {
+                    BlockUse::Screening => {
+                        let walk = ScreenedWalk::new(blocks, start, query, distance);
+                        Way::Screened(walk, Beam::new())
+                    }
+                    BlockUse::Ranking => {
+                        let walk = OverBlocks {
+                            blocks,
+                            query,
+                            distance,
+                            start: Some(start),
+                            visited: Visited::take(index.len()),
+                            estimated: Vec::with_capacity(64),
+                        };
+                        Way::Blocks(walk, Pool::new(1))
+                    }
+                }
+            }
+            _ => Way::Links(Queue::new(index.base(), start, distance), Beam::new()),
         };
         Self {
-            pool: Pool::new(1),
             found: Vec::with_capacity(64),
             way,
         }
@@ -70,15 +89,21 @@ impl<'a, D: NodeDistance> Widening<'a, D> {
         width: usize,
         cancel: &Cancel,
     ) -> Result<&[Candidate], Cancelled> {
-        let pool = &mut self.pool;
         let found = &mut self.found;
         match &mut self.way {
-            Way::Links(walk) => {
-                walk.run(pool, width, cancel)?;
+            Way::Links(queue, beam) => {
+                beam.widen(width);
+                follow_links(queue, beam, cancel)?;
                 found.clear();
-                found.extend(pool.nodes_from(0));
+                found.extend(beam.pool.nodes_from(0));
             }
-            Way::Blocks(walk) => {
+            Way::Screened(walk, beam) => {
+                beam.widen(width);
+                walk.run(beam, cancel)?;
+                found.clear();
+                found.extend(beam.pool.nodes_from(0));
+            }
+            Way::Blocks(walk, pool) => {
                 walk.run(pool, width_for(width), found, cancel)?;
                 found.sort();
             }
@@ -89,43 +114,31 @@ impl<'a, D: NodeDistance> Widening<'a, D> {
     /// Number of estimates from blocks so far.
     pub(super) fn estimates(&self) -> u64 {
         match &self.way {
-            Way::Links(_) => 0,
-            Way::Blocks(walk) => (walk.estimated.len() * ROWS) as u64,
+            Way::Links(..) => 0,
+            Way::Screened(walk, _) => walk.estimates(),
+            Way::Blocks(walk, _) => (walk.estimated.len() * ROWS) as u64,
         }
     }
 }
 
-struct OverLinks<'a, D> {
-    queue: Queue<'a, D>,
-    compared: Vec<Candidate>,
-}
-
-impl<D: NodeDistance> OverLinks<'_, D> {
-    fn run(&mut self, pool: &mut Pool, width: usize, cancel: &Cancel) -> Result<(), Cancelled> {
-        let reached = pool.widen(width);
-        for &candidate in self.compared.iter().rev() {
-            if pool.admits(candidate.distance) & (candidate.distance > reached) {
-                pool.insert(candidate);
-            }
+/// Walks over links until all nodes of the beam are expanded.
+fn follow_links<D: NodeDistance>(
+    queue: &mut Queue<'_, D>,
+    beam: &mut Beam,
+    cancel: &Cancel,
+) -> Result<(), Cancelled> {
+    loop {
+        cancel.check()?;
+        let chosen = beam.pool.choose();
+        if chosen.is_none() && queue.is_empty() {
+            return Ok(());
         }
-        loop {
-            cancel.check()?;
-            let chosen = pool.choose();
-            if chosen.is_none() && self.queue.is_empty() {
-                return Ok(());
-            }
-            self.queue.advance(
-                chosen,
-                pool.peek(),
-                |_| false,
-                |candidate| {
-                    self.compared.push(candidate);
-                    if pool.admits(candidate.distance) {
-                        pool.insert(candidate);
-                    }
-                },
-            );
-        }
+        queue.advance(
+            chosen,
+            beam.pool.peek(),
+            |_| false,
+            |candidate| beam.offer(candidate),
+        );
     }
 }
 

@@ -20,8 +20,10 @@ type Part = [u32; CHUNK_BITS];
 /// If one of the rows does not exist, or the block is empty.
 #[inline(always)]
 pub(crate) fn gather(table: &[Chunk], rows: &[u32; ROWS], block: &mut [Part]) {
-    let last = rows.iter().copied().fold(0, u32::max) as usize;
-    assert!(last < table.len() / block.len(), "no row {last}");
+    let count = u32::try_from(table.len() / block.len()).unwrap_or(u32::MAX);
+    // Unlike `all`, this is vectorised.
+    let all_exist = rows.iter().fold(true, |all, &row| all & (row < count));
+    assert!(all_exist, "the table has only {count} rows");
     #[cfg(target_arch = "x86_64")]
     if is_x86_feature_detected!("avx2") {
         // SAFETY: AVX2 is present, and all rows exist (asserted).

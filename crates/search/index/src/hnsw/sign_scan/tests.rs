@@ -2,6 +2,7 @@
 
 use std::{
     cell::{Cell, RefCell},
+    collections::HashSet,
     sync::{Arc, Mutex},
 };
 
@@ -89,7 +90,10 @@ impl Rows {
             let distance =
                 CodeDistances::new(index, &float_query(query, metric), &search.distances);
             kept = possible_hits(&search, &distance.unwrap()).unwrap();
-            assert!(kept.iter().flatten().all(|&row| allow.allows(row as usize)));
+            let mut seen = HashSet::new();
+            for candidate in kept.iter().flatten() {
+                assert!(search.allows(candidate.node) && seen.insert(candidate.node));
+            }
             let (hits, stats) = with_distance(data, query, metric, search).unwrap();
             assert_eq!(stats.method, SearchMethod::CodeScan);
             let exact = flat_search(data, query, metric, allow, 10, within, cancel).unwrap();
