@@ -61,6 +61,7 @@ def _rows(count: int, words: list[str]) -> list[Row]:
             "path": f"files/u{users[key // FILE_PASSAGES]}/{key // FILE_PASSAGES}.pdf",
             "language": ("de", "en", "fr")[key % 3],
             "price": int(rng.integers(100_000)) / 100,
+            "pages": 1 + key % 97,
             "groups": rng.integers(GROUPS, size=1 + key % 8).tolist(),
             "text": " ".join(rng.choice(vocabulary, PASSAGE_WORDS)),
         }
@@ -87,6 +88,8 @@ def _kinds(words: list[str]) -> dict[str, Kind]:
             lambda row: any(n <= group < n + 20 for group in row["groups"]),
         ),
         "a product": lambda n: (f"price * 1.2 < {n + 20} / 4.0", lambda row: row["price"] * 1.2 < (n + 20) / 4),
+        "two operations": lambda n: (f"(price + 1) * 2 < {n + 20}", lambda row: (row["price"] + 1) * 2 < n + 20),
+        "two fields": lambda n: (f"price * pages < {n + 500}", lambda row: row["price"] * row["pages"] < n + 500),
         "a remainder": lambda n: (f"id % 200 == {n}", lambda row: row["id"] % 200 == n),
         "the end of a path": lambda n: (f'path like "%/{n}.pdf"', lambda row: row["path"].endswith(f"/{n}.pdf")),
         "a regular expression on a path": lambda n: (f'path =~ "/u{n}/[0-9]+"', lambda row: row["user"] == f"u{n}"),
@@ -106,6 +109,7 @@ def _create(client: MilvusClient, dim: int, is_declared: bool) -> None:
     for field in ("uuid", "user", "path", "language", "text"):
         schema.add_field(field, DataType.VARCHAR, max_length=65_535)
     schema.add_field("price", DataType.DOUBLE)
+    schema.add_field("pages", DataType.INT64)
     schema.add_field("groups", DataType.ARRAY, element_type=DataType.INT64, max_capacity=8)
     index = client.prepare_index_params()
     index.add_index("v", index_type="AUTOINDEX", metric_type="COSINE")

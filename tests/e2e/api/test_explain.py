@@ -120,6 +120,7 @@ def test_filters_on_dynamic_keys_choose_their_methods_and_keep_their_hits(own_se
     assert steps("page > 3", ids % 7 > 3) == [("page", "post-filter")]
     both = (ids % 7 > 2) & (ids % 50 == 3)
     assert steps("page > 2 and user == 3", both) == [("user", "dictionary"), ("page", "dictionary")]
+    assert steps("user * 7 + page == 100", ids % 50 * 7 + ids % 7 == 100) == [("user", "dictionary")]
     # Half of the rows pass, but none near the query.
     assert steps("x < 0", vectors[:, 0] < 0) == [("x", "scan")]
 

@@ -19,7 +19,7 @@ use serde_json::Value as Json;
 use crate::{
     IndexBuild, JsonCast, Prefilter, SealedSegment, SegmentError,
     fields::{column, downcast},
-    filter::{json::at_path, text},
+    filter::{json::path_reader, text},
     minhash::Signatures,
     vectors::{Lists, VectorColumn},
 };
@@ -262,12 +262,13 @@ fn cast_path(
     cancel: &Cancel,
 ) -> Result<ArrayRef, BuildError> {
     let text: &StringArray = downcast(&**column).map_err(|e| column_error(&e))?;
+    let read = path_reader(path);
     let mut values = Vec::with_capacity(text.len());
     for row in 0..text.len() {
         if row % DOCUMENTS_PER_POLL == 0 {
             cancel.check()?;
         }
-        let value = text.is_valid(row).then(|| at_path(text.value(row), path));
+        let value = text.is_valid(row).then(|| read(text.value(row)));
         values.push(value.flatten());
     }
     if cast.element().is_none() {

@@ -13,6 +13,7 @@
 //! | [`truth`]   | three-valued results: true, false or unknown per row |
 //! | [`operand`] | reads the value of an operand in a row               |
 //! | [`leaf`]    | evaluates conditions on one or two operands          |
+//! | [`calculation`] | compares calculated numbers, 64 rows at a time   |
 //! | [`members`] | looks for many values in arrays                      |
 //! | `elements`  | evaluates conditions on the elements of structs      |
 //! | [`ranges`]  | rules out all rows by the ranges of their values     |
@@ -22,6 +23,7 @@
 //! | [`spatial`] | evaluates conditions on geometries                   |
 //! | [`text`]    | looks for terms in texts                             |
 
+mod calculation;
 pub(crate) mod dictionary;
 pub(crate) mod elements;
 pub(crate) mod estimate;

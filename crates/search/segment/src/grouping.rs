@@ -10,7 +10,10 @@ use holdfast_types::{DataType, FieldId};
 use serde_json::Value as Json;
 
 use crate::{
-    GroupBy, GroupValue, SegmentError, error::all, fields::downcast, filter::json::at_path,
+    GroupBy, GroupValue, SegmentError,
+    error::all,
+    fields::downcast,
+    filter::json::{at_path, path_reader},
 };
 
 /// The type that JSON values must have when hits are grouped by them.
@@ -102,9 +105,8 @@ pub(crate) fn group_values(
     };
     if access.data_type == DataType::Json {
         let text: &StringArray = downcast(&**column)?;
-        return Ok(of_rows(&|row| {
-            json_group(at_path(text.value(row), &access.path))
-        }));
+        let read = path_reader(&access.path);
+        return Ok(of_rows(&|row| json_group(read(text.value(row)))));
     }
     if let Some(PathStep::Index(index)) = access.path.first() {
         let list: &ListArray = downcast(&**column)?;

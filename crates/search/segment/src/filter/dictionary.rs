@@ -11,6 +11,7 @@
 //! | [`plan`]   | translates a condition into a lookup                        |
 //! | [`lookup`] | finds the rows of a lookup, in the cheapest of several ways |
 //! | [`arithmetic`] | finds the codes of a comparison with arithmetic         |
+//! | [`calculated`] | evaluates any other comparison, also of several paths   |
 //! | [`tested`] | evaluates a condition for the distinct values               |
 //! | [`signatures`] | rules out the texts that can't match a pattern          |
 //! | [`groups`] | finds the rows of groups, for grouping searches             |
@@ -19,6 +20,7 @@
 mod arithmetic;
 mod build;
 mod cache;
+mod calculated;
 mod codes;
 mod groups;
 mod lookup;

@@ -4,12 +4,16 @@
 //! skipped without being built in memory. If an object has the same key several times, the last one
 //! counts.
 
+mod key_search;
+
 use std::{collections::BTreeMap, fmt};
 
 use arrow_array::{Array, StringArray};
 use holdfast_expr::PathStep;
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::Value as Json;
+
+use self::key_search::KeySearch;
 
 /// Maximum memory per byte of a parsed JSON document. The worst case is a list, whose two brackets
 /// allocate room for four values.
@@ -55,7 +59,7 @@ impl JsonColumn {
             let wanted = selected[row / 64] >> (row % 64) & 1 == 1;
             if wanted && values.is_none() {
                 *values = Some(if column.is_null(row) {
-                    vec![None; self.paths.slots].into()
+                    Box::default()
                 } else {
                     self.paths.extract(column.value(row)).into()
                 });
@@ -98,10 +102,13 @@ pub(super) struct Slot<'p> {
 impl Slot<'_> {
     fn of(self, values: &[Option<Json>]) -> Option<&Json> {
         let mut steps = self.inside.iter();
-        steps.try_fold(values[self.index].as_ref()?, |value, step| match step {
-            PathStep::Key(key) => value.as_object()?.get(key),
-            PathStep::Index(i) => value.as_array()?.get(*i),
-        })
+        steps.try_fold(
+            values.get(self.index)?.as_ref()?,
+            |value, step| match step {
+                PathStep::Key(key) => value.as_object()?.get(key),
+                PathStep::Index(i) => value.as_array()?.get(*i),
+            },
+        )
     }
 }
 
@@ -110,6 +117,7 @@ impl Slot<'_> {
 struct Paths {
     slots: usize,
     root: Node,
+    keys: KeySearch,
 }
 
 /// A node in the tree of paths: what to extract at or below one place of a document.
@@ -126,6 +134,7 @@ impl Paths {
         if self.slot(path).is_some() {
             return;
         }
+        self.keys.add(path);
         let mut node = &mut self.root;
         for step in path {
             node = match step {
@@ -156,7 +165,11 @@ impl Paths {
         }
     }
 
+    /// The value of each slot. May be empty if the document has none of them.
     fn extract(&self, text: &str) -> Vec<Option<Json>> {
+        if self.keys.rules_out(text) {
+            return Vec::new();
+        }
         let mut values = vec![None; self.slots];
         let mut reader = serde_json::Deserializer::from_str(text);
         let seed = ValueVisitor {

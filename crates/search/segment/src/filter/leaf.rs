@@ -11,6 +11,7 @@ use serde_json::Value as Json;
 
 use super::{
     Evaluation, Truth,
+    calculation::{Calculation, Numbers},
     members::{self, Key, Members},
     operand::{Reader, Scalar, ScalarColumn, rounded},
     truth,
@@ -94,11 +95,12 @@ impl Evaluation<'_> {
             }
             return Ok(self.each(selected, |row| Some(holds(op, reader.get(row)?, literal))));
         }
+        let calculation = Calculation { left, op, right };
         let left = self.reader(left)?;
         let right = self.reader(right)?;
-        Ok(self.each(selected, |row| {
-            Some(holds(op, left.get(row)?, right.get(row)?))
-        }))
+        let numbers_of = |access: &FieldAccess| Numbers::of_column(self.column(access).ok()?);
+        let one_row = |row| Some(holds(op, left.get(row)?, right.get(row)?));
+        Ok(calculation.evaluate(self.rows, selected, &numbers_of, one_row, &self.cancel))
     }
 
     /// Compares a whole array, or a JSON array, with a list. For `==` and `!=` only.

@@ -122,6 +122,17 @@ impl Truth {
         &self.no
     }
 
+    /// The rows for which the condition has this result.
+    pub(super) fn into_rows_with(self, result: bool) -> BitSet {
+        BitSet::from_words(if result { self.yes } else { self.no }, self.rows)
+    }
+
+    /// Sets the results of the 64 rows of one word.
+    pub(super) fn set_word(&mut self, at: usize, yes: u64, no: u64) {
+        self.yes[at] = yes;
+        self.no[at] = no;
+    }
+
     pub(crate) fn into_yes(self) -> Vec<u64> {
         self.yes
     }

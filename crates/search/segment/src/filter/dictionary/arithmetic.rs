@@ -6,10 +6,10 @@
 
 use std::{cmp::Ordering, ops::Range};
 
-use holdfast_expr::{ArithOp, CompareOp, Operand, Predicate};
+use holdfast_expr::{ArithOp, CompareOp, Operand};
 
 use super::{CodeSet, Entry, Kind, Postings};
-use crate::filter::{leaf, operand::Scalar};
+use crate::filter::{calculation::Calculation, leaf, operand::Scalar};
 
 /// A search gives up after this many steps. That happens if many values overflow, or if integers and
 /// floats with different results alternate.
@@ -25,13 +25,13 @@ pub(super) struct Arithmetic<'p> {
 }
 
 impl<'p> Arithmetic<'p> {
-    /// Returns `None` if the leaf has another form.
-    pub(super) fn of(leaf: &'p Predicate) -> Option<Self> {
-        let Predicate::Compare {
+    /// Returns `None` if the comparison has another form.
+    pub(super) fn of(calculation: Calculation<'p>) -> Option<Self> {
+        let Calculation {
             left: Operand::Arith { op, left, right },
             op: comparison,
             right: Operand::Literal(literal),
-        } = leaf
+        } = calculation
         else {
             return None;
         };
@@ -44,7 +44,7 @@ impl<'p> Arithmetic<'p> {
         Some(Self {
             operation: *op,
             constant: Scalar::of_value(constant)?,
-            comparison: *comparison,
+            comparison,
             literal: Scalar::of_value(literal)?,
         })
     }

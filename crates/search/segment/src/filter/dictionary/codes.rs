@@ -50,6 +50,11 @@ impl From<Range<usize>> for CodeSet {
 
 impl FromIterator<usize> for CodeSet {
     fn from_iter<I: IntoIterator<Item = usize>>(codes: I) -> Self {
-        Self::union(codes.into_iter().map(|code| code..code + 1))
+        let mut ranges: Vec<Range<usize>> = Vec::new();
+        codes.into_iter().for_each(|code| match ranges.last_mut() {
+            Some(last) if last.end == code => last.end += 1,
+            _ => ranges.push(code..code + 1),
+        });
+        Self::union(ranges)
     }
 }

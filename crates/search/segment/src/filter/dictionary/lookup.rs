@@ -8,7 +8,7 @@ use std::{ops::Range, sync::Arc};
 use holdfast_expr::Predicate;
 use holdfast_index::{BitSet, Cancel, Cancelled};
 
-use super::{CodeSet, Dictionary, Postings};
+use super::{CodeSet, Dictionary, Postings, calculated::Calculated};
 
 /// The cost of reading one row from a posting list, in sequential comparisons of a row's code with
 /// a range.
@@ -29,6 +29,8 @@ pub(crate) enum Lookup<'p> {
         leaf: &'p Predicate,
         wanted: bool,
     },
+    /// The rows that pass a comparison which the order of the values does not answer.
+    Calculated(Calculated<'p>),
     /// The rows that are in all of the sets.
     All(Vec<Self>),
     /// The rows that are in any of the sets.
@@ -58,17 +60,17 @@ impl Lookup<'_> {
             Self::Elements(dictionary, codes) => dictionary.elements.count(codes),
             Self::All(parts) => parts.first().map_or(usize::MAX, Self::rows_max),
             Self::Any(parts) => (parts.iter().map(Self::rows_max)).fold(0, usize::saturating_add),
-            Self::Tested { .. } | Self::Except(_) => usize::MAX,
+            Self::Tested { .. } | Self::Calculated(_) | Self::Except(_) => usize::MAX,
         }
     }
 
     /// Estimates the cost of [`Self::retain`] for `rows` rows, in rows read from a posting list.
-    /// `None` if it depends on the length of the values.
+    /// `None` if values have to be tested.
     pub(crate) fn cost(&self, rows: usize) -> Option<usize> {
         let own = match self {
             Self::Values(dictionary, codes) => dictionary.cheapest_method(codes, rows).0,
             Self::Elements(dictionary, codes) => dictionary.elements.count(codes),
-            Self::Tested { .. } => return None,
+            Self::Tested { .. } | Self::Calculated(_) => return None,
             Self::All(parts) | Self::Any(parts) => {
                 return parts.iter().map(|part| part.cost(rows)).sum();
             }
@@ -91,6 +93,10 @@ impl Lookup<'_> {
                 wanted,
             } => {
                 dictionary.retain_tested(leaf, *wanted, rows, cancel);
+                cancel.check()?;
+            }
+            Self::Calculated(calculated) => {
+                calculated.retain(rows, cancel);
                 cancel.check()?;
             }
             Self::All(parts) => {
@@ -127,7 +133,7 @@ impl Lookup<'_> {
                 leaf,
                 wanted: true,
             } => dictionary.retain_by_signatures(leaf, rows, cancel),
-            Self::Tested { wanted: false, .. } | Self::Except(_) => {}
+            Self::Tested { wanted: false, .. } | Self::Calculated(_) | Self::Except(_) => {}
             Self::All(parts) => {
                 for part in parts {
                     part.retain_candidates(rows, cancel)?;

@@ -11,8 +11,13 @@ use holdfast_expr::{
 };
 use holdfast_types::{DataType, Value};
 
-use super::{CodeSet, Dictionary, Kind, Lookup, Postings, arithmetic::Arithmetic, tested};
+use super::{
+    CodeSet, Dictionary, Kind, Lookup, Postings,
+    arithmetic::Arithmetic,
+    calculated::{self, Calculated},
+};
 use crate::filter::{
+    calculation::Calculation,
     leaf,
     operand::{Scalar, rounded},
 };
@@ -21,12 +26,14 @@ use crate::filter::{
 const PATH_BYTES_MAX: usize = 512;
 /// A calculation is evaluated while a lookup is planned if there are at most this many distinct values.
 const CALCULATED_VALUES_MAX: usize = 64;
+/// A comparison of more fields and paths than this is evaluated row by row.
+const INPUTS_MAX: usize = 16;
 
 /// Whether dictionaries could answer a condition.
 pub(super) fn is_answerable(condition: &Predicate) -> bool {
     !condition.has(&|part| match part {
         Predicate::Const(_) | Predicate::And(_) | Predicate::Or(_) | Predicate::Not(_) => false,
-        leaf => subject(leaf).is_none(),
+        leaf => inputs(leaf).is_none(),
     })
 }
 
@@ -74,15 +81,39 @@ pub(super) fn lookup<'p>(
                 Some(Lookup::any(children))
             }
         }
+        Predicate::Compare { left, op, right }
+            if !matches!((left, right), (Operand::Column(_), Operand::Literal(_))) =>
+        {
+            let inputs = inputs(condition)?
+                .into_iter()
+                .map(|it| Some((it, dictionary_of(it)?)));
+            let inputs: Vec<_> = inputs.collect::<Option<_>>()?;
+            let calculation = Calculation {
+                left,
+                op: *op,
+                right,
+            };
+            if let [(_, dictionary)] = &inputs[..]
+                && let Some(codes) = quick_codes(calculation, &dictionary.values, wanted)
+            {
+                return Some(Lookup::Values(Arc::clone(dictionary), codes));
+            }
+            Some(Lookup::Calculated(Calculated {
+                calculation,
+                wanted,
+                inputs,
+            }))
+        }
         leaf => {
-            let access = subject(leaf)?;
+            let access = inputs(leaf)?.pop()?;
             Some(leaf_lookup(leaf, access, wanted, dictionary_of(access)?))
         }
     }
 }
 
-/// The one field or path that a leaf reads, if a dictionary of it can answer the leaf.
-fn subject(leaf: &Predicate) -> Option<&FieldAccess> {
+/// The distinct fields and paths that a leaf reads, if their dictionaries can answer it. Only a
+/// comparison may have several.
+fn inputs(leaf: &Predicate) -> Option<Vec<&FieldAccess>> {
     let is_ordered = |value: &Value| Scalar::of_value(value).is_some_and(|it| it.equals(it));
     let is_supported = match leaf {
         Predicate::Compare {
@@ -107,10 +138,22 @@ fn subject(leaf: &Predicate) -> Option<&FieldAccess> {
         | Predicate::Spatial { .. }
         | Predicate::TextMatch { .. } => false,
     };
-    let mut first = None;
-    let mut is_single = true;
-    leaf.visit_accesses(&mut |access| is_single &= *first.get_or_insert(access) == access);
-    first.filter(|access| is_supported && is_single && can_have_dictionary(access))
+    let mut inputs = Vec::new();
+    leaf.visit_accesses(&mut |access| {
+        if inputs.len() <= INPUTS_MAX && !inputs.contains(&access) {
+            inputs.push(access);
+        }
+    });
+    // Several declared fields are read faster from their columns.
+    let reads_json = inputs.iter().any(|it| it.data_type == DataType::Json);
+    let inputs_max = match leaf {
+        Predicate::Compare { .. } if reads_json => INPUTS_MAX,
+        _ => 1,
+    };
+    let is_answerable = is_supported
+        && (1..=inputs_max).contains(&inputs.len())
+        && inputs.iter().copied().all(can_have_dictionary);
+    is_answerable.then_some(inputs)
 }
 
 pub(super) fn can_have_dictionary(access: &FieldAccess) -> bool {
@@ -167,13 +210,10 @@ fn leaf_lookup<'p>(
         } => values.codes_with_prefix(prefix).into(),
         Predicate::BoolColumn(_) => values.codes_equal_to(Scalar::Bool(true)).into(),
         _ => {
-            return match calculated(leaf, values, wanted) {
-                Some(codes) => Lookup::Values(dictionary, codes),
-                None => Lookup::Tested {
-                    dictionary,
-                    leaf,
-                    wanted,
-                },
+            return Lookup::Tested {
+                dictionary,
+                leaf,
+                wanted,
             };
         }
     };
@@ -186,16 +226,14 @@ fn leaf_lookup<'p>(
 }
 
 /// The codes for which a comparison of a calculated number has the result `wanted`, if they are quick to find.
-fn calculated(leaf: &Predicate, values: &Postings, wanted: bool) -> Option<CodeSet> {
+fn quick_codes(calculation: Calculation<'_>, values: &Postings, wanted: bool) -> Option<CodeSet> {
     let is_calculation = matches!(
-        leaf,
-        Predicate::Compare {
-            left: Operand::Arith { .. } | Operand::ArrayLength(_),
-            ..
-        }
+        calculation.left,
+        Operand::Arith { .. } | Operand::ArrayLength(_)
     );
-    let passes = |code: &usize| tested::test(leaf, values, *code) == Some(wanted);
-    let searched = Arithmetic::of(leaf).and_then(|it| it.search(values, wanted));
+    let passes =
+        |&code: &usize| calculated::test(calculation, &|_| Some((values, code))) == Some(wanted);
+    let searched = Arithmetic::of(calculation).and_then(|it| it.search(values, wanted));
     searched.or_else(|| {
         (is_calculation && values.len() <= CALCULATED_VALUES_MAX)
             .then(|| (0..values.len()).filter(passes).collect())

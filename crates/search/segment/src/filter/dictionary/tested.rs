@@ -1,11 +1,9 @@
 //! Evaluates a condition for the distinct values of a dictionary, if their order does not answer it.
 
-use holdfast_expr::{LikePattern, Operand, Predicate};
+use holdfast_expr::{FieldAccess, LikePattern, Operand, Predicate};
 use holdfast_index::{BitSet, Cancel};
 
-use super::{
-    CodeSet, Dictionary, Entry, Kind, Postings, arithmetic::Arithmetic, signatures::Signatures,
-};
+use super::{CodeSet, Dictionary, Entry, Kind, Postings, signatures::Signatures};
 use crate::filter::{leaf, operand::Scalar};
 
 /// Fewer texts than this are matched with a pattern one by one.
@@ -26,11 +24,7 @@ impl Dictionary {
         let values = &self.values;
         // Testing one value may take milliseconds, so each test checks for cancellation.
         let passes = |code| !cancel.is_cancelled() && test(leaf, values, code) == Some(wanted);
-        if let Some(arithmetic) = Arithmetic::of(leaf) {
-            self.retain_passing(rows, |code| {
-                arithmetic.test(values.entries[code]) == Some(wanted)
-            });
-        } else if let Some(pattern) = pattern_of(leaf)
+        if let Some(pattern) = pattern_of(leaf)
             && let Some(candidates) = self.candidates(pattern, rows.count(), cancel)
         {
             let matching = self.matching(pattern, &candidates, rows, cancel);
@@ -41,7 +35,7 @@ impl Dictionary {
                 self.retain_codes(&known_codes(pattern, values), rows);
             }
         } else {
-            self.retain_passing(rows, passes);
+            self.retain_among(rows, 0..values.len(), values.len(), passes);
         }
     }
 
@@ -61,11 +55,6 @@ impl Dictionary {
         }
     }
 
-    /// Keeps the rows whose code passes.
-    fn retain_passing(&self, rows: &mut BitSet, passes: impl Fn(usize) -> bool) {
-        self.retain_among(rows, 0..self.values.len(), self.values.len(), passes);
-    }
-
     /// Keeps the rows whose code passes, given the `count` codes that may pass. Tests either the code
     /// of each row or each of those codes, whichever is faster.
     fn retain_among(
@@ -75,8 +64,7 @@ impl Dictionary {
         count: usize,
         passes: impl Fn(usize) -> bool,
     ) {
-        // The values of rows are read at random, and so more slowly than in the order of their codes.
-        if 2 * rows.count() <= count {
+        if is_probing_faster(rows, count) {
             self.probe(rows, passes);
         } else {
             self.retain_codes(&codes.filter(|code| passes(*code)).collect(), rows);
@@ -138,34 +126,45 @@ fn known_codes(pattern: &LikePattern, values: &Postings) -> CodeSet {
 }
 
 /// Evaluates a leaf for the value with this code. `None` means unknown.
-pub(super) fn test(leaf: &Predicate, values: &Postings, code: usize) -> Option<bool> {
-    let value = |operand| value_of(operand, values.entries[code], &values.texts);
+fn test(leaf: &Predicate, values: &Postings, code: usize) -> Option<bool> {
+    let value = |operand| value_of(operand, &|_| Some((values, code)));
     match leaf {
-        Predicate::Compare { left, op, right } => {
-            Some(leaf::holds(*op, value(left)?, value(right)?))
-        }
         Predicate::In { operand, values } => Some(leaf::is_member(value(operand)?, values)),
         Predicate::Like { operand, pattern } => leaf::is_like(value(operand)?, pattern),
         Predicate::Call {
             function,
             arguments,
         } => leaf::call_holds(function, |at| value(arguments.get(at)?)),
-        _ => unreachable!("all other leaves are looked up by their codes"),
+        _ => unreachable!("all other leaves have lookups of their own"),
     }
 }
 
-/// The value of an operand in a row whose field or path has this entry.
-fn value_of<'a>(operand: &'a Operand, entry: Entry, texts: &'a str) -> Option<Scalar<'a>> {
+/// The value of an operand, given the code of each field or path among its distinct values.
+pub(super) fn value_of<'a>(
+    operand: &'a Operand,
+    code_of: &impl Fn(&FieldAccess) -> Option<(&'a Postings, usize)>,
+) -> Option<Scalar<'a>> {
     match operand {
         Operand::Literal(value) => Scalar::of_value(value),
-        Operand::Column(_) => entry.scalar(texts),
-        Operand::Arith { op, left, right } => {
-            let left = value_of(left, entry, texts)?;
-            Scalar::arith(*op, left, value_of(right, entry, texts)?)
+        Operand::Column(access) => {
+            let (values, code) = code_of(access)?;
+            values.entries[code].scalar(&values.texts)
         }
-        Operand::ArrayLength(_) => match entry {
-            Entry::List { len } => Some(Scalar::Int(len.into())),
-            _ => None,
-        },
+        Operand::Arith { op, left, right } => {
+            Scalar::arith(*op, value_of(left, code_of)?, value_of(right, code_of)?)
+        }
+        Operand::ArrayLength(access) => {
+            let (values, code) = code_of(access)?;
+            match values.entries[code] {
+                Entry::List { len } => Some(Scalar::Int(len.into())),
+                _ => None,
+            }
+        }
     }
+}
+
+/// Whether testing the value of each of `rows` is faster than testing this many distinct values. The
+/// values of rows are read at random, and so more slowly than in the order of their codes.
+pub(super) fn is_probing_faster(rows: &BitSet, values: usize) -> bool {
+    2 * rows.count() <= values
 }

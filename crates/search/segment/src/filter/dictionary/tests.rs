@@ -2,6 +2,7 @@
 //! stay within their memory.
 
 mod arithmetic;
+mod calculations;
 mod groups;
 mod patterns;
 mod summaries;
