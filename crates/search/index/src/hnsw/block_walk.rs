@@ -87,14 +87,10 @@ pub(super) fn walk_blocks<D: NodeDistance>(
                 base: own * query.scale,
                 below: frontier.farthest(),
             };
-            let mut nearer = query.lookup.estimate(block, bounds, &mut estimates);
+            let nearer = query.lookup.estimate(block, bounds, &mut estimates);
             query.estimates.update(|count| count + ROWS as u64);
             let nodes = &block[blocks.stride - ROWS..];
-            // Two loops, so that no branch depends on whether a node has been visited.
-            for i in ones(nearer) {
-                nearer ^= u32::from(visited.contains(nodes[i])) << i;
-            }
-            for i in ones(nearer) {
+            for i in ones(visited.unvisited(nodes, nearer)) {
                 let distance = estimates[i];
                 let node = nodes[i];
                 prefetch_line(&blocks.offsets[node as usize]);

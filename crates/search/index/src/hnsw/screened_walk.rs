@@ -135,12 +135,8 @@ impl<'a, D: NodeDistance> ScreenedWalk<'a, D> {
 
     /// Queues the nodes of a block that have a bit in `nearer`, unless they were visited.
     #[inline(always)]
-    fn enqueue(&mut self, nodes: &[u32], mut nearer: u32) {
-        // Most nodes have been visited. This loop drops them without an unpredictable branch.
-        for i in ones(nearer) {
-            nearer ^= u32::from(self.visited.contains(nodes[i])) << i;
-        }
-        for node in ones(nearer).map(|i| nodes[i]) {
+    fn enqueue(&mut self, nodes: &[u32], nearer: u32) {
+        for node in ones(self.visited.unvisited(nodes, nearer)).map(|i| nodes[i]) {
             if self.visited.insert(node) {
                 self.waiting.push(node);
             }

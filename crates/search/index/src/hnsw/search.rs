@@ -307,7 +307,7 @@ impl Search<'_> {
         Ok((rescore.into_hits(), SearchMethod::CodeScan))
     }
 
-    /// All allowed nodes, with their distances by codes.
+    /// Compares the query with the 8-bit codes of every row that the search may return.
     fn compare_allowed(&self, distance: &CodeDistances<'_>) -> Result<Vec<Candidate>, Cancelled> {
         let mut nodes = self.allowed_rows();
         // If every row is scanned, no mapping to nodes is needed, and node order is faster to read.

@@ -267,13 +267,11 @@ impl Scan<'_> {
         let outliers = self.search.blind_spots.outliers();
         let mut reliable = compared.to_vec();
         reliable.retain(|it| !outliers.contains(&it.node));
-        let last = Selection::of(&reliable, k).nearest().max();
-        match last {
-            Some(last) if reliable.len() >= k => {
-                last.distance + CODE_DEVIATIONS * self.distance.deviation(last.distance)
-            }
-            _ => f32::INFINITY,
+        if reliable.len() < k {
+            return f32::INFINITY;
         }
+        let (_, last, _) = reliable.select_nth_unstable(k - 1);
+        last.distance + CODE_DEVIATIONS * self.distance.deviation(last.distance)
     }
 }
 

@@ -48,6 +48,16 @@ impl Visited {
         self.words[word] & (2 * seen) != 0
     }
 
+    /// Clears bit `i` of `mask` if `nodes[i]` is in the set. It has no branch on that, which the
+    /// processor could not predict.
+    #[inline(always)]
+    pub(super) fn unvisited(&self, nodes: &[u32], mut mask: u32) -> u32 {
+        for i in ones(mask) {
+            mask ^= u32::from(self.contains(nodes[i])) << i;
+        }
+        mask
+    }
+
     /// Adds `node`. Returns whether it was not in the set yet.
     #[inline(always)]
     pub(super) fn insert(&mut self, node: u32) -> bool {

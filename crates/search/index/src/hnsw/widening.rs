@@ -195,11 +195,8 @@ impl<D: NodeDistance> OverBlocks<'_, D> {
 
     /// Adds the nodes of a block that have a bit in `nearer`, unless they were expanded.
     #[inline(always)]
-    fn offer(&self, pool: &mut Pool, nodes: &[u32], estimates: &[f32; ROWS], mut nearer: u32) {
-        for i in ones(nearer) {
-            nearer ^= u32::from(self.visited.contains(nodes[i])) << i;
-        }
-        for i in ones(nearer) {
+    fn offer(&self, pool: &mut Pool, nodes: &[u32], estimates: &[f32; ROWS], nearer: u32) {
+        for i in ones(self.visited.unvisited(nodes, nearer)) {
             let distance = estimates[i];
             let node = nodes[i];
             prefetch_line(&self.blocks.offsets[node as usize]);
