@@ -1,20 +1,22 @@
 //! Lets several pages of a search iterator share one search of the indexes.
 //!
-//! A page finds more hits than it returns, and the proxy remembers their keys. The next pages compare
-//! only the rows with those keys. These are ordinary filtered searches, so flushes, merges and expiry
-//! in between can't make them wrong. A page whose keys this proxy doesn't know searches the indexes.
+//! A page finds more hits than it returns, and the proxy remembers them. The next pages return those
+//! hits while their rows are certain to be [in place](Entry::is_in_place). Otherwise they compare only the
+//! rows with the hits' keys. That is an ordinary filtered search, so flushes, merges and expiry in
+//! between can't make it wrong. A page whose hits this proxy doesn't know searches the indexes.
 
 use std::{
     collections::VecDeque,
     hash::{DefaultHasher, Hash, Hasher},
     ops::Bound,
-    sync::Arc,
+    sync::{Arc, Weak},
 };
 
 use holdfast_expr::{FieldAccess, InList, Operand, Predicate};
-use holdfast_index::QueryVector;
-use holdfast_node_api::read::HitLists;
-use holdfast_segment::{Hit, SearchParams};
+use holdfast_index::{DistanceRange, QueryVector};
+use holdfast_meta::CollectionMeta;
+use holdfast_node_api::read::{HitLists, ShardView};
+use holdfast_segment::{Hit, Holder, SearchParams};
 use holdfast_types::{Failure, Namespace, Pk, Value};
 use parking_lot::Mutex;
 
@@ -22,19 +24,22 @@ use super::{
     search::{self, Input, Search},
     view::View,
 };
-use crate::Proxy;
+use crate::{Proxy, resolve};
 
-/// One search finds the hits of this many pages, but at most [`HITS_MAX`].
+/// One search finds the hits of this many pages, within [`HITS_MIN`] and [`HITS_MAX`].
 const PAGES: usize = 5;
+/// Clients begin with a page of one hit, to learn whether the server has iterators. At the recall
+/// target of iterators, this many hits cost little more, and serve the first real pages.
+const HITS_MIN: usize = 100;
 const HITS_MAX: usize = 1_024;
-/// The number of iterators whose keys a proxy remembers.
+/// The number of iterators whose hits a proxy remembers.
 const ITERATORS_MAX: usize = 64;
 /// Hits with longer keys are not remembered, which bounds the memory.
 const KEY_BYTES_MAX: usize = 128;
 
 /// The hits that recent iterators have found ahead, with the newest iterator first.
 #[derive(Default)]
-pub(crate) struct ReadAhead(Mutex<VecDeque<Entry>>);
+pub(crate) struct ReadAhead(Mutex<VecDeque<Arc<Entry>>>);
 
 /// What all pages of one iterator have in common.
 #[derive(PartialEq)]
@@ -46,28 +51,32 @@ pub(super) struct IteratorKey {
     params: SearchParams,
 }
 
+/// The result of one search of the indexes.
 struct Entry {
     key: IteratorKey,
-    /// The distance and the primary key of each hit, nearest first.
-    hits: Vec<(f32, Pk)>,
+    /// The collection's definition at that time. Every change replaces it.
+    meta: Weak<CollectionMeta>,
+    shards: Arc<[ShardView]>,
+    /// The distance at which the search began. The entry says nothing about nearer rows.
+    from: Bound<f32>,
+    /// Nearest first.
+    hits: Vec<Hit>,
 }
 
 impl IteratorKey {
     /// Returns `None` unless the search is a page of an iterator that gains by reading ahead.
     pub(super) fn of(view: &View, search: &Search) -> Option<Self> {
         let plan = &search.plan;
-        let iterator = plan.iterator.as_ref()?;
+        plan.iterator.as_ref()?;
         let Input::Vectors(query) = &search.input else {
             return None;
         };
-        // Clients begin with a search for one hit, to learn whether the server has iterators.
-        let is_probe = plan.limit == 1 && iterator.last_bound.is_none();
         let is_plain = query.len() == 1
             && plan.field.data_type.is_dense_vector()
             && plan.group_by.is_none()
             && plan.explain.is_none()
             && plan.offset == 0;
-        if is_probe || !is_plain || plan.limit > HITS_MAX / 2 {
+        if !is_plain || plan.limit > HITS_MAX / 2 {
             return None;
         }
         let mut rows = DefaultHasher::new();
@@ -91,34 +100,38 @@ impl IteratorKey {
     }
 }
 
-impl ReadAhead {
-    /// The primary keys of the `count` hits that follow the distance `from`, if all are known.
-    fn keys_after(&self, key: &IteratorKey, from: Bound<f32>, count: usize) -> Option<Vec<Value>> {
-        let Bound::Excluded(from) = from else {
-            return None;
-        };
-        let entries = self.0.lock();
-        let hits = &entries.iter().find(|entry| entry.key == *key)?.hits;
-        // The entry says nothing about rows that are nearer than its first hit.
-        let last_returned = hits.iter().rposition(|(distance, _)| *distance <= from)?;
-        let next = hits[last_returned + 1..].get(..count)?;
-        let values = next.iter().map(|(_, key)| match key {
-            Pk::Int(key) => Value::Int(*key),
-            Pk::Str(key) => Value::Str(key.to_string()),
-        });
-        Some(values.collect())
+impl Entry {
+    /// The first `count` hits in a range, if all of them are known.
+    fn first_hits(&self, within: &DistanceRange, count: usize) -> Option<&[Hit]> {
+        let is_inside = |hit: &Hit| within.contains(hit.distance);
+        let first = self.hits.iter().position(is_inside)?;
+        let hits = self.hits[first..].get(..count)?;
+        let covers_start = first > 0 || self.from == within.from;
+        (covers_start && hits.iter().all(is_inside)).then_some(hits)
     }
 
-    fn remember(&self, key: IteratorKey, hits: &[Hit]) {
-        let hits = hits
-            .iter()
-            .take_while(|hit| !matches!(&hit.pk, Pk::Str(key) if key.len() > KEY_BYTES_MAX))
-            .map(|hit| (hit.distance, hit.pk.clone()))
-            .collect();
+    /// Whether `view` has the rows of these hits at the same positions. That is certain only for
+    /// flushed rows, because a stream-node may have been replaced.
+    fn is_in_place(&self, hits: &[Hit], view: &View) -> bool {
+        let version = |shard: &ShardView| (shard.shard, shard.version);
+        let versions = self.shards.iter().map(version);
+        self.meta.as_ptr() == Arc::as_ptr(&view.meta)
+            && versions.eq(view.read.shards.iter().map(version))
+            && hits.iter().all(|hit| hit.row.holder == Holder::QueryNode)
+    }
+}
+
+impl ReadAhead {
+    fn get(&self, key: &IteratorKey) -> Option<Arc<Entry>> {
+        let entries = self.0.lock();
+        entries.iter().find(|entry| entry.key == *key).cloned()
+    }
+
+    fn insert(&self, new: Entry) {
         let mut entries = self.0.lock();
-        entries.retain(|entry| entry.key != key);
+        entries.retain(|entry| entry.key != new.key);
         entries.truncate(ITERATORS_MAX - 1);
-        entries.push_front(Entry { key, hits });
+        entries.push_front(Arc::new(new));
     }
 }
 
@@ -129,33 +142,54 @@ pub(super) async fn hits(
     search: &Search,
     key: IteratorKey,
 ) -> Result<HitLists, Failure> {
-    let wanted = search.plan.limit + 1;
-    if let Some(keys) = proxy
-        .read_ahead
-        .keys_after(&key, search.plan.within.from, wanted)
+    let plan = &search.plan;
+    let wanted = plan.limit + 1;
+    if let Some(entry) = proxy.read_ahead.get(&key)
+        && let Some(known) = entry.first_hits(&plan.within, wanted)
     {
-        let has_key = Predicate::In {
-            operand: Operand::Column(FieldAccess::column(view.meta.schema.client_primary())),
-            values: InList::new(keys),
-        };
-        let mut by_keys = search.clone();
-        by_keys.plan.params.exact = true;
-        by_keys.filter = Some(Arc::new(match &search.filter {
-            Some(filter) => Predicate::And([&[has_key], filter.conjuncts()].concat()),
-            None => has_key,
-        }));
-        let found = search::hits(proxy, view, &by_keys).await?;
+        let rows_expire = resolve::expired_before(proxy, &view.meta).is_some();
+        if !rows_expire && entry.is_in_place(known, view) {
+            return Ok(vec![known.to_vec()]);
+        }
+        let found = search::hits(proxy, view, &by_keys_of(known, view, search)).await?;
         // Some of the rows may have expired meanwhile.
         if found.iter().all(|hits| hits.len() == wanted) {
             return Ok(found);
         }
     }
     let mut ahead = search.clone();
-    ahead.plan.limit = (PAGES * search.plan.limit).min(HITS_MAX);
+    ahead.plan.limit = (PAGES * plan.limit).clamp(HITS_MIN, HITS_MAX);
     let mut found = search::hits(proxy, view, &ahead).await?;
     if let Some(hits) = found.first_mut() {
-        proxy.read_ahead.remember(key, hits);
+        let has_short_key =
+            |hit: &&Hit| !matches!(&hit.pk, Pk::Str(key) if key.len() > KEY_BYTES_MAX);
+        proxy.read_ahead.insert(Entry {
+            key,
+            meta: Arc::downgrade(&view.meta),
+            shards: Arc::clone(&view.read.shards),
+            from: plan.within.from,
+            hits: hits.iter().take_while(has_short_key).cloned().collect(),
+        });
         hits.truncate(wanted);
     }
     Ok(found)
+}
+
+/// Restricts a search to the rows with the primary keys of `hits`.
+fn by_keys_of(hits: &[Hit], view: &View, search: &Search) -> Search {
+    let keys = hits.iter().map(|hit| match &hit.pk {
+        Pk::Int(key) => Value::Int(*key),
+        Pk::Str(key) => Value::Str(key.to_string()),
+    });
+    let has_key = Predicate::In {
+        operand: Operand::Column(FieldAccess::column(view.meta.schema.client_primary())),
+        values: InList::new(keys.collect::<Vec<_>>()),
+    };
+    let mut by_keys = search.clone();
+    by_keys.plan.params.exact = true;
+    by_keys.filter = Some(Arc::new(match &search.filter {
+        Some(filter) => Predicate::And([&[has_key], filter.conjuncts()].concat()),
+        None => has_key,
+    }));
+    by_keys
 }
