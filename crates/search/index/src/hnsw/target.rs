@@ -20,6 +20,9 @@ pub(super) const ROWS_PER_SLOT: usize = 36;
 /// Maximum number of hits for [`BlockUse::Ranking`]. For more, screening is faster, and misses fewer
 /// of the last hits.
 const RANKING_LIMIT_MAX: usize = 40;
+/// Beside a screened walk, a scan by 1-bit codes takes at least this many times its estimated cost.
+/// Measured with 384 dimensions.
+const SIGN_SCAN_FACTOR: usize = 2;
 /// Maximum beam width. In a wider beam, making room for a node takes longer than finding it.
 const WIDTH_MAX: usize = 8_192;
 /// Minimum beam width in a range with a lower bound. Such a search may be a page of an iterator,
@@ -96,9 +99,13 @@ impl Search<'_> {
             ..=RANKING_LIMIT_MAX => Some(BlockUse::Ranking),
             _ => Some(BlockUse::Screening),
         };
-        // Ranking by estimates makes a beam about one step cheaper.
-        let is_cheaper = block_use == Some(BlockUse::Ranking);
-        let last = last_step(index.scan_cost(allowed, self.k)) + usize::from(is_cheaper);
+        let scan = index.scan_cost(allowed, self.k);
+        let last = match block_use {
+            None => last_step(scan),
+            // Ranking by estimates makes a beam about one step cheaper.
+            Some(BlockUse::Ranking) => last_step(scan) + 1,
+            Some(BlockUse::Screening) => last_step(allowed.min(SIGN_SCAN_FACTOR * scan)),
+        };
         let expected = rules.rule(target.recall, index.depth(limit, allowed));
         let mut step = step_of(index.depth(wanted, allowed).max(JUDGED)).max(expected.first_step());
         // The typical width is a mean, which a few long walks raise. Those end in a scan anyway.
