@@ -187,6 +187,7 @@ impl Cancel {
 
     /// Whether the flag is set.
     #[must_use]
+    #[inline]
     pub fn is_cancelled(&self) -> bool {
         self.0.load(Relaxed)
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use holdfast_expr::FieldAccess;
 use holdfast_proto::kv::Params;
-use holdfast_segment::{Cell, Direction, Hit, RowRef, is_sortable, json_at};
+use holdfast_segment::{Cell, Direction, Hit, RowRef, is_sortable, json_path_reader};
 use holdfast_types::{CollectionSchema, DataType, Failure, FieldId};
 
 use crate::groups;
@@ -135,7 +135,14 @@ impl HitOrder {
     /// `cells` has the values of [`Self::fields`] in the [`best_rows`].
     pub fn sort(&self, found: &[Vec<Hit>], cells: Vec<Vec<Cell>>) -> Vec<Vec<Hit>> {
         let fields = self.fields();
-        let mut values = cells.into_iter().map(|row| self.values(&fields, &row));
+        let readers: Vec<_> = self
+            .keys
+            .iter()
+            .map(|(access, _)| key_reader(access, &fields))
+            .collect();
+        let mut values = cells
+            .into_iter()
+            .map(|row| readers.iter().map(|read| read(&row)).collect());
         let lists = found.iter().map(|list| self.sorted(list, &mut values));
         lists.collect()
     }
@@ -162,18 +169,17 @@ impl HitOrder {
         let hits = groups.into_iter().flat_map(|(hits, _)| hits);
         hits.cloned().collect()
     }
+}
 
-    /// A row's value of each key. `row` has the values of `fields`.
-    fn values(&self, fields: &[FieldId], row: &[Cell]) -> Vec<Cell> {
-        let values = self.keys.iter().map(|(access, _)| {
-            match &row[fields.partition_point(|field| *field < access.field)] {
-                Cell::Text(document) if access.data_type == DataType::Json => {
-                    Cell::of_json(json_at(document, &access.path))
-                }
-                value => value.clone(),
-            }
-        });
-        values.collect()
+/// Returns a function that reads a sort key from a row, which has the values of `fields`.
+fn key_reader(access: &FieldAccess, fields: &[FieldId]) -> impl Fn(&[Cell]) -> Cell {
+    let column = fields.partition_point(|field| *field < access.field);
+    let read_path = json_path_reader(&access.path);
+    move |row| match &row[column] {
+        Cell::Text(document) if access.data_type == DataType::Json => {
+            Cell::of_json(read_path(document))
+        }
+        value => value.clone(),
     }
 }
 

@@ -219,9 +219,10 @@ fn build_prefilter(
 ) -> Result<Vec<u8>, BuildError> {
     let definition = schema.field_by_id(field);
     let is_json = definition.is_some_and(|field| field.data_type == DataType::Json);
+    let read_terms = prefilter.term_reader(is_json);
     build_terms(segment, schema, field, cancel, |builder, row, text| {
         builder.add_terms(row, |each| {
-            prefilter.for_each_term(text, is_json, &mut |term| each(term, 0));
+            read_terms(text, &mut |term| each(term, 0));
         });
     })
 }

@@ -10,10 +10,7 @@ use holdfast_types::{DataType, FieldId};
 use serde_json::Value as Json;
 
 use crate::{
-    GroupBy, GroupValue, SegmentError,
-    error::all,
-    fields::downcast,
-    filter::json::{at_path, path_reader},
+    GroupBy, GroupValue, SegmentError, error::all, fields::downcast, filter::json::path_reader,
 };
 
 /// The type that JSON values must have when hits are grouped by them.
@@ -54,12 +51,6 @@ impl GroupCast {
             (false, false) => GroupValue::Null,
         }
     }
-}
-
-/// The value at a path of a JSON document. `None` if it is absent.
-#[must_use]
-pub fn json_at(document: &str, path: &[PathStep]) -> Option<Json> {
-    at_path(document, path)
 }
 
 /// The groups of some rows. `column_of` returns the values of a field for these rows.

@@ -22,6 +22,7 @@
 //! | [`key_set`]                  | the keys of a stored segment, without its rows            |
 //! | [`past_deletes`]             | the deletes of a stored segment at an earlier time        |
 //! | [`query_vector`]             | reads a stored vector as a query vector                   |
+//! | `binary_search`              | finds many values in one sorted list                      |
 //! | `built_on_use`               | data that is built once reads would gain from it          |
 //! | `cancel`                     | ends work that nobody waits for                           |
 //! | `file`                       | the file formats; files are verified before they are read |
@@ -39,6 +40,7 @@
 //! | `table`, `fields`, `vectors` | read columns by row number and field                      |
 //! | `sparse_column`              | the columns of sparse vectors                             |
 
+mod binary_search;
 pub mod build;
 mod built_on_use;
 mod by_element;
@@ -87,10 +89,10 @@ pub use error::{DamagedSegment, SegmentError};
 pub use explain::{Explanation, FilterMethod, FilterStep, Method, SearchWork};
 pub use fields::default_column;
 pub use file::centroids::SegmentCentroids;
-pub use filter::eval;
+pub use filter::{eval, json::path_reader as json_path_reader};
 pub use functions::{analyzers, function_output, min_hasher};
 pub use gather::gather;
-pub use grouping::{GroupCast, json_at};
+pub use grouping::GroupCast;
 pub use growing::{GrowingSegment, SealPlan, SealedRows, SegmentSize};
 pub use key_set::KeySet;
 #[cfg(test)]

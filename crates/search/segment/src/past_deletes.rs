@@ -81,7 +81,7 @@ impl StoredDeletes {
             mark(row as usize, deleted);
         }
         for (deleted, keys) in later.iter().filter(|(deleted, _)| *deleted <= at) {
-            for row in keys.iter().flat_map(|key| self.keys.rows(&key)) {
+            for row in self.keys.rows_of_all(keys) {
                 if inserted[row] < *deleted {
                     mark(row, *deleted);
                 }

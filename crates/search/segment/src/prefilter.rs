@@ -20,7 +20,7 @@ use roaring::RoaringBitmap;
 use serde_json::Value as Json;
 
 use self::ngram::Grams;
-use crate::filter::json::at_path;
+use crate::filter::json::path_reader;
 
 /// The kind of a prefilter index, which narrows down the rows that a condition must test.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,23 +42,24 @@ pub enum Prefilter {
 }
 
 impl Prefilter {
-    /// Calls `each` with the terms of a row, which has this text or JSON document.
-    pub(crate) fn for_each_term(&self, text: &str, is_json: bool, each: &mut dyn FnMut(&str)) {
-        match self {
+    /// Returns a function that takes a row's text or JSON document, and calls its second argument with
+    /// each term of the row.
+    pub(crate) fn term_reader(&self, is_json: bool) -> impl Fn(&str, &mut dyn FnMut(&str)) {
+        let (Self::Ngram { path, .. } | Self::JsonValues { path }) = self;
+        let read_path = path_reader(path);
+        move |text, each| match self {
             Self::Ngram {
-                path,
-                min_gram,
-                max_gram,
+                min_gram, max_gram, ..
             } => {
                 let grams = Grams::new(*min_gram, *max_gram);
                 if !is_json {
                     grams.for_each_term(text, each);
-                } else if let Some(Json::String(text)) = at_path(text, path) {
+                } else if let Some(Json::String(text)) = read_path(text) {
                     grams.for_each_term(&text, each);
                 }
             }
-            Self::JsonValues { path } => {
-                if let Some(value) = at_path(text, path) {
+            Self::JsonValues { .. } => {
+                if let Some(value) = read_path(text) {
                     values::for_each_term(&value, each);
                 }
             }
@@ -109,7 +110,7 @@ mod tests {
     fn terms_are_those_of_the_format() {
         let terms = |prefilter: Prefilter, text: &str| {
             let mut terms = Vec::new();
-            prefilter.for_each_term(text, true, &mut |term| terms.push(term.to_owned()));
+            prefilter.term_reader(true)(text, &mut |term| terms.push(term.to_owned()));
             terms
         };
         let path = Vec::new();

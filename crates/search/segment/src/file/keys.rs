@@ -18,7 +18,7 @@ use super::{
     frame::{Frame, PAYLOAD_AT},
     namespaces::Namespaces,
 };
-use crate::{DamagedSegment, SegmentError};
+use crate::{DamagedSegment, SegmentError, binary_search::partition_points};
 
 const MAGIC: [u8; 8] = *b"HFKEYS\r\n";
 const KIND_INT: u32 = 0;
@@ -273,7 +273,22 @@ impl Keys {
         if !self.may_contain(key.stable_hash()) {
             return 0..0;
         }
-        let start = self.partition(0, |order| order.is_lt(), key);
+        self.rows_from(self.partition(0, Ordering::is_lt, key), key)
+    }
+
+    /// The rows with any of these keys. Faster than [`Self::rows`] for each.
+    pub(crate) fn rows_of_all(&self, keys: &PkList) -> impl Iterator<Item = usize> {
+        let possible = keys
+            .iter()
+            .filter(|key| self.may_contain(key.stable_hash()));
+        partition_points(self.len(), possible, |row, key| {
+            self.compare(row, key).is_lt()
+        })
+        .flat_map(|(key, start)| self.rows_from(start, &key))
+    }
+
+    /// The rows with this key, given the first row whose key is not smaller.
+    fn rows_from(&self, start: usize, key: &Pk) -> Range<usize> {
         // A key rarely has several versions, so a look at two rows usually saves the second search.
         let is_end = |row: &usize| *row == self.len() || self.compare(*row, key).is_gt();
         let end = [start, start + 1].into_iter().find(is_end);
@@ -301,6 +316,7 @@ impl Keys {
         low
     }
 
+    #[inline(always)]
     fn compare(&self, row: usize, key: &Pk) -> Ordering {
         match (&self.list, key) {
             (List::Int(keys), Pk::Int(key)) => int(keys, row).cmp(key),
@@ -345,6 +361,8 @@ mod tests {
         assert_eq!(keys.rows(&Pk::Int(-5)), 0..1);
         assert!(keys.rows(&Pk::Int(2)).is_empty());
         assert!(keys.rows(&Pk::Str("1".into())).is_empty());
+        let several = PkList::Int(vec![i64::MAX, 2, 1, -5]);
+        assert_eq!(Vec::from_iter(keys.rows_of_all(&several)), [5, 1, 2, 3, 0]);
         assert_eq!(keys.after(&Pk::Int(1)), 4);
         assert_eq!(keys.after(&Pk::Int(i64::MAX)), 6);
         let texts = PkList::Str(["", "a", "ab", "b", "é"].map(Into::into).to_vec());

@@ -183,13 +183,7 @@ impl Calculation<'_> {
                 }
             }
         }
-        let others = Truth::of_selected(rows, &undecided, |row| {
-            if cancel.is_cancelled() {
-                None
-            } else {
-                one_row(row)
-            }
-        });
+        let others = Truth::of_selected(rows, &undecided, cancel, one_row);
         truth.set_from(&others, &undecided);
         truth
     }

@@ -41,7 +41,7 @@ pub(crate) use self::{
 };
 use self::{codes::CodeSet, lookup::Lookup, signatures::Signatures};
 use super::operand::Scalar;
-use crate::built_on_use::BuiltOnUse;
+use crate::{binary_search::partition_points, built_on_use::BuiltOnUse};
 
 /// An in-memory index of the values of one field or JSON path, over immutable rows.
 pub(crate) struct Dictionary {
@@ -170,20 +170,40 @@ impl Postings {
     /// The codes of the values that are equal to `value`. If there is none, the range is empty and
     /// lies between the smaller and the larger values.
     fn codes_equal_to(&self, value: Scalar<'_>) -> Range<usize> {
-        let order = |entry: &Entry| entry.order(&self.texts, Kind::of(value), Some(value));
-        let start = self.entries.partition_point(|entry| order(entry).is_lt());
-        // At most three entries are equal: 0, 0.0 and -0.0.
-        let equal = self.entries[start..]
-            .iter()
-            .take_while(|it| order(it).is_eq());
-        start..start + equal.count()
+        self.codes_where(|entry| self.compare(entry, value))
+    }
+
+    /// [`Self::codes_equal_to`] for each of many values.
+    fn codes_equal_to_each<'v>(
+        &self,
+        values: impl Iterator<Item = Scalar<'v>>,
+    ) -> impl Iterator<Item = Range<usize>> {
+        let is_before =
+            |code: usize, value: &Scalar<'_>| self.compare(self.entries[code], *value).is_lt();
+        partition_points(self.len(), values, is_before).map(|(value, start)| {
+            // At most three entries are equal: 0, 0.0 and -0.0.
+            let is_equal = |entry: &&Entry| self.compare(**entry, value).is_eq();
+            start..start + self.entries[start..].iter().take_while(is_equal).count()
+        })
+    }
+
+    /// Like [`Entry::order`], and faster for the integers and texts that most lists have.
+    #[inline(always)]
+    fn compare(&self, entry: Entry, value: Scalar<'_>) -> Ordering {
+        match (entry, value) {
+            (Entry::Int(own), Scalar::Int(other)) => own.cmp(&other),
+            (Entry::Text { start, end }, Scalar::Str(other)) => {
+                self.texts.as_bytes()[start as usize..end as usize].cmp(other.as_bytes())
+            }
+            _ => entry.order(&self.texts, Kind::of(value), Some(value)),
+        }
     }
 
     /// The codes of the texts that begin with `prefix`.
     fn codes_with_prefix(&self, prefix: &str) -> Range<usize> {
         self.codes_where(|entry| match entry.scalar(&self.texts) {
             Some(Scalar::Str(text)) if text.starts_with(prefix) => Ordering::Equal,
-            _ => entry.order(&self.texts, Kind::Text, Some(Scalar::Str(prefix))),
+            _ => self.compare(entry, Scalar::Str(prefix)),
         })
     }
 

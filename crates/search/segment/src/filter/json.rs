@@ -19,13 +19,9 @@ use self::key_search::KeySearch;
 /// allocate room for four values.
 const BYTE_BYTES: usize = 2 * size_of::<Json>();
 
-/// The value at a path of a document. `None` if it is absent or the text is not JSON.
-pub(crate) fn at_path(text: &str, path: &[PathStep]) -> Option<Json> {
-    path_reader(path)(text)
-}
-
-/// Returns [`at_path`] for one path, prepared for many documents.
-pub(crate) fn path_reader(path: &[PathStep]) -> impl Fn(&str) -> Option<Json> {
+/// Returns a function that reads the value at `path` of a JSON document. Its result is `None` if the
+/// value is absent or the text is not JSON.
+pub fn path_reader(path: &[PathStep]) -> impl Fn(&str) -> Option<Json> {
     let mut paths = Paths::default();
     paths.add(path);
     move |text| paths.extract(text).into_iter().next().flatten()
@@ -310,6 +306,10 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    fn at_path(text: &str, path: &[PathStep]) -> Option<Json> {
+        path_reader(path)(text)
+    }
 
     fn path(steps: &[&str]) -> Vec<PathStep> {
         steps

@@ -61,15 +61,9 @@ impl Evaluation<'_> {
     pub(super) fn each(
         &self,
         selected: &[u64],
-        mut condition: impl FnMut(usize) -> Option<bool>,
+        condition: impl FnMut(usize) -> Option<bool>,
     ) -> Truth {
-        Truth::of_selected(self.rows, selected, |row| {
-            if self.cancel.is_cancelled() {
-                None
-            } else {
-                condition(row)
-            }
-        })
+        Truth::of_selected(self.rows, selected, &self.cancel, condition)
     }
 
     fn compare(

@@ -2,7 +2,7 @@
 
 use arrow_array::{Array, PrimitiveArray, types::ArrowPrimitiveType};
 use arrow_buffer::BooleanBuffer;
-use holdfast_index::BitSet;
+use holdfast_index::{BitSet, Cancel};
 
 /// The result of a condition: true, false or unknown for each row.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,16 +37,17 @@ impl Truth {
         truth
     }
 
-    /// Evaluates `condition` for each row in `selected`. `None` means unknown.
+    /// Evaluates `condition` for each row in `selected`, until the work is cancelled. `None` means unknown.
     pub(super) fn of_selected(
         rows: usize,
         selected: &[u64],
+        cancel: &Cancel,
         mut condition: impl FnMut(usize) -> Option<bool>,
     ) -> Self {
         let mut truth = Self::unknown(rows);
         for (i, word) in selected.iter().enumerate() {
             let mut rest = *word;
-            while rest != 0 {
+            while rest != 0 && !cancel.is_cancelled() {
                 let bit = rest.trailing_zeros();
                 rest &= rest - 1;
                 match condition(i * 64 + bit as usize) {

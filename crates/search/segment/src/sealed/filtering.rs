@@ -318,10 +318,8 @@ impl Core {
     /// All rows with these keys.
     pub(super) fn rows_of(&self, keys: &PkList) -> BitSet {
         let mut bits = BitSet::new(self.keys.len());
-        for key in keys.iter() {
-            for row in self.keys.rows(&key) {
-                bits.set(row);
-            }
+        for row in self.keys.rows_of_all(keys) {
+            bits.set(row);
         }
         bits
     }

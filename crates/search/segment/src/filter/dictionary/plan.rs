@@ -273,7 +273,7 @@ fn members(values: &Postings, list: &InList, value_type: &DataType) -> CodeSet {
         .chain(list.ints().iter().map(|it| Scalar::Int(*it)))
         .chain(list.floats().iter().map(|it| Scalar::Float(precision(*it))))
         .chain(list.strs().iter().map(|it| Scalar::Str(it)));
-    CodeSet::union(members.map(|member| values.codes_equal_to(member)))
+    CodeSet::union(values.codes_equal_to_each(members))
 }
 
 /// The lookup of the rows whose list has enough of these elements.
@@ -283,7 +283,7 @@ fn containing<'v>(
     elements: impl Iterator<Item = Scalar<'v>>,
 ) -> Lookup<'static> {
     let with_any = |codes: CodeSet| Lookup::Elements(Arc::clone(dictionary), codes);
-    let ranges = elements.map(|element| dictionary.elements.codes_equal_to(element));
+    let ranges = dictionary.elements.codes_equal_to_each(elements);
     if mode == ContainsMode::Any {
         return with_any(CodeSet::union(ranges));
     }
