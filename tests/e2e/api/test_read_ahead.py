@@ -38,6 +38,15 @@ def test_five_pages_of_flushed_rows_search_their_segment_once(server, client, si
     wait_until("an iterator searches once", searches_once)
 
 
+@pytest.mark.parametrize("batch", [1_000, 1_100])
+def test_long_pages_are_full(client, simple, batch):
+    insert(client, simple, range(3_500))
+    client.flush(simple)
+    iterator = client.search_iterator(simple, ORIGIN, batch_size=batch, output_fields=["n"])
+    assert iterator.next().ids() == list(range(batch))
+    assert remaining_keys(iterator) == list(range(batch, 3_500))
+
+
 def test_pages_follow_rows_that_a_merge_moves(client, simple):
     for first in (0, 1):
         insert(client, simple, range(first, ROWS, 2))

@@ -31,9 +31,13 @@ const PAGES: usize = 5;
 /// Clients begin with a page of one hit, to learn whether the server has iterators. At the recall
 /// target of iterators, this many hits cost little more, and serve the first real pages.
 const HITS_MIN: usize = 100;
-const HITS_MAX: usize = 1_024;
+const HITS_MAX: usize = 5_120;
+/// Replaces [`HITS_MAX`] for an iterator's first page, because a long one is often the only one that is read.
+const FIRST_HITS_MAX: usize = 1_024;
 /// The number of iterators whose hits a proxy remembers.
 const ITERATORS_MAX: usize = 64;
+/// The number of hits that a proxy remembers, of all iterators together.
+const REMEMBERED_HITS_MAX: usize = 65_536;
 /// Hits with longer keys are not remembered, which bounds the memory.
 const KEY_BYTES_MAX: usize = 128;
 
@@ -132,6 +136,11 @@ impl ReadAhead {
         entries.retain(|entry| entry.key != new.key);
         entries.truncate(ITERATORS_MAX - 1);
         entries.push_front(Arc::new(new));
+        let mut hits = 0;
+        entries.retain(|entry| {
+            hits += entry.hits.len();
+            hits <= REMEMBERED_HITS_MAX
+        });
     }
 }
 
@@ -157,8 +166,13 @@ pub(super) async fn hits(
             return Ok(found);
         }
     }
+    let is_first = plan
+        .iterator
+        .as_ref()
+        .is_some_and(|it| it.last_bound.is_none());
+    let hits_max = if is_first { FIRST_HITS_MAX } else { HITS_MAX };
     let mut ahead = search.clone();
-    ahead.plan.limit = (PAGES * plan.limit).clamp(HITS_MIN, HITS_MAX);
+    ahead.plan.limit = (PAGES * plan.limit).clamp(HITS_MIN, hits_max.max(plan.limit));
     let mut found = search::hits(proxy, view, &ahead).await?;
     if let Some(hits) = found.first_mut() {
         let has_short_key =
