@@ -12,6 +12,7 @@
 //! | [`index`]       | opens the file and validates it                                            |
 //! | [`checks`]      | checks the order of nodes and the upper levels                             |
 //! | [`search`]      | one search: chooses between walks and a scan                               |
+//! | [`code_scan`]   | scans that rule out rows by their codes                                    |
 //! | [`beyond`]      | searches in a range with a lower bound                                     |
 //! | [`sign_codes`]  | 1-bit codes of the rows, which are derived in memory                       |
 //! | [`sign_blocks`] | a copy of the 1-bit codes that scans ask for, in blocks                    |
@@ -38,6 +39,7 @@ mod blocks;
 mod build;
 mod calibrate;
 mod checks;
+mod code_scan;
 mod distances;
 mod evidence;
 mod index;

@@ -1,52 +1,71 @@
 //! Searches in a range with a lower bound, such as the later pages of an iterator.
+//!
+//! An index with codes walks past the nearer rows if they are few, and otherwise
+//! [scans](Search::scan_codes_from). An index without codes has no fast scan, so it has a walk for ranges.
 
 use std::{
     cell::{Cell, RefCell},
+    iter::successors,
     ops::Bound,
 };
 
 use super::{
-    distances::{CodeDistances, ExactDistances, ExactUpTo},
+    distances::{CodeDistances, ExactDistances},
     rescore::{MARGIN_SAMPLE, Rescore},
     search::{Answer, Search},
-    walk::{Candidate, NodeDistance, RangeWalkParams, Side, nearest_beyond},
+    walk::{Candidate, RangeWalkParams, Side, nearest_beyond},
     widening::{BlockUse, Widening},
 };
 use crate::{
-    calibration::RecallTarget,
+    calibration::{RecallTarget, width_at},
     estimates::Estimates,
     search::{Cancelled, DistanceRange, SearchMethod},
 };
 
 /// A walk in a range may compute at least this number of distances before a scan replaces it.
 const BUDGET_MIN: usize = 1024;
-/// The beam widths that are tried for counting the rows nearer than the lower bound. If even the
-/// last is too narrow, there are too many such rows to find and drop.
-const COUNTING_WIDTHS: [usize; 7] = [32, 64, 96, 128, 192, 320, 512];
+/// The beam width with which the rows nearer than the lower bound are counted first.
+const COUNTING_WIDTH_MIN: usize = 32;
+/// A beam of fixed width grows by this many slots for each row that is dropped.
+const SLOTS_PER_ROW: usize = 2;
 
 impl Search<'_> {
-    /// Runs an ordinary search, which stops at its recall target, and drops the rows nearer than
-    /// `bound`. Returns `None` if there is no target, or too many rows are nearer.
+    /// The distance at the lower bound of the range, if it has one.
+    #[inline(always)]
+    pub(super) fn range_start(&self) -> Option<f32> {
+        match self.within.from {
+            Bound::Included(start) | Bound::Excluded(start) => Some(start),
+            Bound::Unbounded => None,
+        }
+    }
+
+    /// Runs an ordinary search for more hits, and drops the rows nearer than `start`. Returns `None`
+    /// if so many rows are nearer that a scan is the better choice.
     pub(super) fn hits_after_nearer_rows(
         &self,
-        bound: f32,
+        start: f32,
         query: &[f32],
         by_codes: &CodeDistances<'_>,
         exact: &dyn Fn(usize) -> f32,
     ) -> Result<Option<(Estimates, SearchMethod)>, Cancelled> {
-        let Some(target) = self.target else {
-            return Ok(None);
-        };
-        let Some(nearer) = self.count_nearer(bound, query, by_codes)? else {
+        let Some(nearer) = self.count_nearer(start, query, by_codes)? else {
             return Ok(None);
         };
         // Add slack, because the count may be a little low. Most misses are among the last rows,
         // which are then surplus.
         let k = self.k + nearer + nearer / 4 + 2;
+        // The hits are among the farthest of these rows, which a walk misses up to twice as often.
+        let strictness = 1.0 + nearer as f32 / (nearer + self.k) as f32;
+        let stricter = |target: RecallTarget| RecallTarget {
+            recall: 1.0 - (1.0 - target.recall) / strictness,
+            limit: k,
+        };
         let unbounded = Search {
             k,
-            ef: k,
-            target: Some(RecallTarget { limit: k, ..target }),
+            ef: self
+                .target
+                .map_or(self.ef + SLOTS_PER_ROW * (k - self.k), |_| k),
+            target: self.target.map(stricter),
             within: &DistanceRange::ALL,
             distances: Cell::new(0),
             detours: RefCell::default(),
@@ -64,19 +83,23 @@ impl Search<'_> {
         Ok(Some((hits.into(), method)))
     }
 
-    /// Estimates how many allowed rows are nearer than `bound`. `None` if there are too many to
-    /// count.
+    /// Estimates how many allowed rows are nearer than `start`. `None` if a scan is faster than
+    /// walking past them.
     fn count_nearer(
         &self,
-        bound: f32,
+        start: f32,
         query: &[f32],
         by_codes: &CodeDistances<'_>,
     ) -> Result<Option<usize>, Cancelled> {
-        let block_use = self.tuning.blocks_serve.then_some(BlockUse::Screening);
+        let block_use = self.has_blocks().then_some(BlockUse::Screening);
+        // This way takes two walks, but a scan of a range also costs at least twice as much as others.
+        let rows_max = width_at(self.last_step_of(block_use));
+        let width_max = rows_max.saturating_sub(self.index.depth(self.k, self.allowed()));
+        let widths = successors(Some(COUNTING_WIDTH_MIN), |width| Some(width + width / 2));
         let mut walk = Widening::new(self.index, query, by_codes, block_use);
-        for width in COUNTING_WIDTHS {
+        for width in widths.take_while(|width| *width <= width_max) {
             let beam = walk.widen(width, self.cancel)?;
-            let nearer = &beam[..beam.partition_point(|it| it.distance <= bound)];
+            let nearer = &beam[..beam.partition_point(|it| it.distance <= start)];
             if nearer.len() + nearer.len() / 4 < beam.len() {
                 return Ok(Some(
                     nearer.iter().filter(|it| self.allows(it.node)).count(),
@@ -94,47 +117,13 @@ impl Search<'_> {
         }
     }
 
-    /// Finds the hits beyond a lower bound with a walk over codes. Reads full vectors only for rows
-    /// that are near or below the bound.
-    pub(super) fn hits_beyond_by_codes(
-        &self,
-        bound: f32,
-        by_vectors: &ExactDistances<'_>,
-        by_codes: &CodeDistances<'_>,
-    ) -> Answer {
-        let Some(mut nearest) = self.walk_beyond(&ExactUpTo::new(bound, by_codes, by_vectors))?
-        else {
-            return self.scan(by_vectors.exact);
-        };
-        for candidate in &mut nearest {
-            candidate.distance = by_codes.distance(candidate.node);
-        }
-        nearest.sort();
-        let mut rescore = Rescore::new(self, by_vectors.exact, by_codes)?;
-        // Rows whose codes are indistinguishable from the hits' may have kept nearer rows out of
-        // the beam.
-        if !rescore.add(&nearest)? || rescore.is_crowded(&nearest) {
-            return self.hits_beyond(by_vectors, by_codes);
-        }
-        rescore.add_near_duplicates()?;
-        Ok((rescore.into_hits(), SearchMethod::Graph))
-    }
-
-    /// The hits in a range with a lower bound, by a walk with exact distances. `distance` is the one
-    /// by which near-duplicates are ruled out.
-    pub(super) fn hits_beyond(
-        &self,
-        by_vectors: &ExactDistances<'_>,
-        distance: &dyn NodeDistance,
-    ) -> Answer {
+    /// The hits in a range with a lower bound, in an index without codes.
+    pub(super) fn hits_beyond(&self, by_vectors: &ExactDistances<'_>) -> Answer {
         let Some(mut nearest) = self.walk_beyond(by_vectors)? else {
             return self.scan(by_vectors.exact);
         };
         nearest.truncate(self.k.max(MARGIN_SAMPLE));
-        for candidate in &mut nearest {
-            candidate.distance = distance.distance(candidate.node);
-        }
-        let mut rescore = Rescore::new(self, by_vectors.exact, distance)?;
+        let mut rescore = Rescore::new(self, by_vectors.exact, by_vectors)?;
         rescore.add(&nearest)?;
         rescore.add_near_duplicates()?;
         Ok((rescore.into_hits(), SearchMethod::Graph))
@@ -142,9 +131,9 @@ impl Search<'_> {
 
     /// The nearest allowed nodes whose distance is not below the range. `None` if a scan is the
     /// better choice.
-    fn walk_beyond<D: NodeDistance>(
+    fn walk_beyond(
         &self,
-        distance: &D,
+        distance: &ExactDistances<'_>,
     ) -> Result<Option<Vec<Candidate>>, Cancelled> {
         let index = self.index;
         let allowed = self.allowed();

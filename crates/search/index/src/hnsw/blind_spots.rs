@@ -12,6 +12,7 @@ use super::{
     walk::Links,
 };
 use crate::{
+    allow::BitSet,
     kernel::{floats, prefetch_line, with_wide_vectors},
     rows::FloatRows,
     vectors::VectorData,
@@ -26,6 +27,8 @@ const MEAN_SQUARE_MAX: usize = 8;
 pub(super) const LINKS_KEPT: usize = 4;
 /// Clipping matters once its error reaches one quantization step per this many dimensions.
 const DIMENSIONS_PER_STEP: f32 = 6.0;
+/// The largest error of a rounded value, in quantization steps.
+const ROUNDING_STEPS: f32 = 0.5;
 /// The stored forms of the codes -127 and 127, which clipped values get.
 const CLIPPED: [u8; 2] = [1, 255];
 
@@ -36,6 +39,8 @@ pub(super) struct BlindSpots {
     offsets: Vec<u32>,
     links: Vec<u32>,
     outliers: Vec<u32>,
+    /// The nodes whose codes have lost more by clipping than rounding takes from a value.
+    clipped: BitSet,
 }
 
 impl BlindSpots {
@@ -45,17 +50,22 @@ impl BlindSpots {
     pub(super) fn find(index: &HnswIndex, data: &VectorData<'_>, read_ahead: &dyn Fn(u32)) -> Self {
         let Some(codes) = index.codes() else {
             let row = |node: u32| data.row_bytes(index.order()[node as usize] as usize);
-            return Self::new(index, |a, b| row(a) == row(b), Vec::new());
+            return Self::of_near_duplicates(index, |a, b| row(a) == row(b));
         };
         let all = codes.codes.get();
         let stride = codes.stride;
         let row = |node: u32| &all[node as usize * stride..][..stride];
         let limit = MEAN_SQUARE_MAX * index.dim();
         let are_near = |a, b| differ_by_at_most(row(a), row(b), limit);
-        Self::new(index, are_near, outliers(index, codes, data, read_ahead))
+        let (outliers, clipped) = outliers_and_clipped(index, codes, data, read_ahead);
+        Self {
+            outliers,
+            clipped,
+            ..Self::of_near_duplicates(index, are_near)
+        }
     }
 
-    fn new(index: &HnswIndex, are_near: impl Fn(u32, u32) -> bool, outliers: Vec<u32>) -> Self {
+    fn of_near_duplicates(index: &HnswIndex, are_near: impl Fn(u32, u32) -> bool) -> Self {
         let mut pairs: Vec<(u32, u32)> = Vec::new();
         for node in 0..index.len() as u32 {
             let links = index.base().of(node as usize);
@@ -85,7 +95,8 @@ impl BlindSpots {
         Self {
             offsets,
             links,
-            outliers,
+            outliers: Vec::new(),
+            clipped: BitSet::new(index.len()),
         }
     }
 
@@ -113,6 +124,12 @@ impl BlindSpots {
     pub(super) fn outliers(&self) -> &[u32] {
         &self.outliers
     }
+
+    /// Whether a node's codes may be farther off than rounding explains.
+    #[inline]
+    pub(super) fn is_clipped(&self, node: u32) -> bool {
+        self.clipped.get(node as usize)
+    }
 }
 
 /// Whether the squared distance between two rows of stored codes is at most `limit`. For most rows, the
@@ -127,22 +144,23 @@ fn differ_by_at_most(a: &[u8], b: &[u8], limit: usize) -> bool {
     })
 }
 
-/// Returns every node with a value far outside the quantizer's range. If there are few, adds the
-/// most heavily clipped of the other nodes.
-fn outliers(
+/// Returns the outliers, and all clipped nodes. Every node with a value far outside the quantizer's
+/// range is an outlier. If there are few, so are the most heavily clipped of the other nodes.
+fn outliers_and_clipped(
     index: &HnswIndex,
     codes: &Codes,
     data: &VectorData<'_>,
     read_ahead: &dyn Fn(u32),
-) -> Vec<u32> {
+) -> (Vec<u32>, BitSet) {
+    let mut clipped = BitSet::new(index.len());
     let Some(rows) = FloatRows::new(*data, index.metric()) else {
-        return Vec::new();
+        return (Vec::new(), clipped);
     };
     let mut row = vec![0.0; index.dim()];
     let mut far = Vec::new();
     let mut others = Vec::new();
     for (node, stored) in (0_u32..).zip(codes.codes.get().chunks_exact(codes.stride)) {
-        let clipped = with_wide_vectors(
+        let has_extreme_code = with_wide_vectors(
             #[inline(always)]
             || {
                 let [low, high] = CLIPPED;
@@ -150,7 +168,7 @@ fn outliers(
                 at_limit.fold(false, |a, b| a | b)
             },
         );
-        if !clipped {
+        if !has_extreme_code {
             continue;
         }
         let data_row = index.order()[node as usize];
@@ -159,6 +177,9 @@ fn outliers(
         floats::centre(&mut row, codes.mean.get());
         let lost = |x: f32, _| (x.abs() / codes.scale - 127.0).max(0.0).powi(2);
         let error = floats::sum_of(&row, &row, lost).sqrt();
+        if error > ROUNDING_STEPS {
+            clipped.set(node as usize);
+        }
         if floats::largest(&row) > OUTLIER_FACTOR * 127.0 * codes.scale {
             far.push(node);
         } else if error > index.dim() as f32 / DIMENSIONS_PER_STEP {
@@ -168,5 +189,5 @@ fn outliers(
     others.sort_by(|a, b| b.0.total_cmp(&a.0));
     others.truncate(OUTLIERS_MAX.saturating_sub(far.len()));
     far.extend(others.iter().map(|&(_, node)| node));
-    far
+    (far, clipped)
 }

@@ -1,5 +1,7 @@
 //! Recall of both layouts for every metric and data type, and at the limits of dimensions and values.
 
+use std::ops::Bound;
+
 use half::{bf16, f16};
 use holdfast_types::Metric;
 use rand::{Rng, SeedableRng, rngs::StdRng};
@@ -107,6 +109,39 @@ fn every_data_type() {
 fn as_many_hits_as_the_beam_is_wide() {
     for (rows, dim, k) in [(1500, 3, 40), (1500, 12, 40), (7000, 12, 300)] {
         check_f32(rows, dim, 1.0, k);
+    }
+}
+
+#[test]
+fn a_range_is_walked_only_if_few_rows_are_nearer() {
+    let dim = 12;
+    let (data, queries) = &points(7000, dim, 1.0);
+    let data = &VectorData::F32 { dim, data };
+    let allow = AllowedRows::All;
+    let cancel = &Cancel::new();
+    let file = build_hnsw(data, None, Metric::L2, HnswParams::nearest(12, 64), cancel).unwrap();
+    let index = HnswIndex::open(file.into()).unwrap();
+    for (nearer, method) in [(40, SearchMethod::Graph), (500, SearchMethod::CodeScan)] {
+        let mut found = 0;
+        for query in queries.chunks(dim) {
+            let query = &QueryVector::F32(query.to_vec());
+            let all = &DistanceRange::ALL;
+            let exact =
+                flat_search(data, query, Metric::L2, allow, nearer + 10, all, cancel).unwrap();
+            let within = &DistanceRange {
+                from: Bound::Included(exact[nearer].distance),
+                to: Bound::Unbounded,
+            };
+            let (hits, stats) = index
+                .search_explained(data, query, 10, 20, allow, within, cancel)
+                .unwrap();
+            assert_eq!(stats.method, method);
+            found += hits
+                .iter()
+                .filter(|hit| exact[nearer..].contains(hit))
+                .count();
+        }
+        assert!(found >= QUERIES * 10 * 98 / 100, "{nearer}: {found}");
     }
 }
 

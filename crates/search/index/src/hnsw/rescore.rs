@@ -187,6 +187,27 @@ impl<'a> Rescore<'a> {
         Ok(())
     }
 
+    /// Compares allowed nodes whose codes can't rule them out, and say nothing about the error of other codes.
+    pub(super) fn add_clipped(&mut self, clipped: &[Candidate]) -> Result<(), Cancelled> {
+        let search = self.search;
+        for part in clipped.chunks(2 * ROWS_AHEAD) {
+            search.cancel.check()?;
+            for candidate in part {
+                let data_row = search.index.order()[candidate.node as usize];
+                if let Some(read_ahead) = search.read_ahead {
+                    read_ahead(data_row);
+                }
+                prefetch(search.data.row_bytes(data_row as usize));
+            }
+            for candidate in part {
+                if self.seen.insert(candidate.node) {
+                    self.compare(candidate.node);
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Rescores the near-duplicates of the nodes so far and of the walk's detours, transitively,
     /// unless codes rule them out.
     pub(super) fn add_near_duplicates(&mut self) -> Result<(), Cancelled> {
@@ -255,11 +276,16 @@ impl<'a> Rescore<'a> {
         hits.into()
     }
 
+    /// The allowance for the error of codes, judged by the comparisons so far.
+    pub(super) fn margin(&self) -> f32 {
+        2.0 * self.error
+    }
+
     /// The distance of the last hit, plus this number of margins for the error of codes.
     fn bound(&self, margins: f32) -> f32 {
         let last = self.hits.get(self.search.k - 1);
         let last = last.map_or(f32::INFINITY, |hit| hit.distance);
-        ordered(last + margins * 2.0 * self.error)
+        ordered(last + margins * self.margin())
     }
 
     /// Compares an allowed node, unless it has been seen.
@@ -300,7 +326,7 @@ impl<'a> Rescore<'a> {
         self.listed.estimated.push(Estimate {
             row,
             distance,
-            margin: 2.0 * self.error,
+            margin: self.margin(),
         });
         row
     }

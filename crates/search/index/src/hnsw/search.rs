@@ -3,7 +3,6 @@
 use std::{
     borrow::Cow,
     cell::{Cell, RefCell},
-    ops::Bound,
 };
 
 use super::{
@@ -12,12 +11,8 @@ use super::{
     distances::{CodeDistances, ExactDistances},
     index::{HnswIndex, NeighbourCodes},
     rescore::Rescore,
-    selection::Selection,
-    sign_scan,
     tuning::Tuning,
-    walk::{
-        Candidate, FilteredWalkParams, NodeDistance, NodeFilter, nearest, nearest_passing, scan,
-    },
+    walk::{Candidate, FilteredWalkParams, NodeDistance, NodeFilter, nearest, nearest_passing},
     widening::{BlockUse, Widening},
 };
 use crate::{
@@ -112,11 +107,10 @@ impl Search<'_> {
             exact,
             read_ahead: self.read_ahead,
         };
-        let beyond = self.within.from != Bound::Unbounded;
         let wide = float_query(self.query, index.metric());
         let Some(by_codes) = CodeDistances::new(index, &wide, &self.distances) else {
-            if beyond {
-                return self.hits_beyond(&by_vectors, &by_vectors);
+            if self.range_start().is_some() {
+                return self.hits_beyond(&by_vectors);
             }
             let walk = |extra| match self.target {
                 Some(target) => self.walk_to_target(target, extra, &wide, &by_vectors),
@@ -127,10 +121,10 @@ impl Search<'_> {
                 None => self.scan(exact),
             };
         };
-        if let Bound::Included(bound) | Bound::Excluded(bound) = self.within.from {
-            return match self.hits_after_nearer_rows(bound, &wide, &by_codes, exact)? {
+        if let Some(start) = self.range_start() {
+            return match self.hits_after_nearer_rows(start, &wide, &by_codes, exact)? {
                 Some(answer) => Ok(answer),
-                None => self.hits_beyond_by_codes(bound, &by_vectors, &by_codes),
+                None => self.scan_codes_from(start, &by_codes, exact),
             };
         }
         let walk = |extra| match self.target {
@@ -292,36 +286,6 @@ impl Search<'_> {
         found.filter(|found| found.len() >= self.k.min(allowed))
     }
 
-    /// Compares the codes of all allowed rows, and the vectors of those that codes do not rule out.
-    fn scan_codes(&self, distance: &CodeDistances<'_>, exact: &dyn Fn(usize) -> f32) -> Answer {
-        let compared = match sign_scan::possible_hits(self, distance)? {
-            Some(possible) => possible,
-            None => self.compare_allowed(distance)?,
-        };
-        let keep = self.k + self.spare();
-        let nearest = Selection::of(&compared, keep).into_sorted();
-        let mut rescore = Rescore::new(self, exact, distance)?;
-        if !rescore.add(&nearest)? && compared.len() > keep {
-            rescore.add_all(&compared)?;
-        }
-        Ok((rescore.into_hits(), SearchMethod::CodeScan))
-    }
-
-    /// Compares the query with the 8-bit codes of every row that the search may return.
-    fn compare_allowed(&self, distance: &CodeDistances<'_>) -> Result<Vec<Candidate>, Cancelled> {
-        let mut nodes = self.allowed_rows();
-        // If every row is scanned, no mapping to nodes is needed, and node order is faster to read.
-        if nodes.len() < self.index.len() {
-            let node_of = self.index.nodes();
-            for row in &mut nodes {
-                *row = node_of[*row as usize];
-            }
-        }
-        let mut compared = Vec::new();
-        scan(&nodes, distance, self.cancel, &mut compared)?;
-        Ok(compared)
-    }
-
     /// The data rows that are allowed, ascending.
     pub(super) fn allowed_rows(&self) -> Vec<u32> {
         self.allowed_data_rows().positions()
@@ -398,7 +362,7 @@ impl Search<'_> {
 
     /// Number of nodes besides the hits that a walk or a scan keeps for the exact comparison.
     /// Ordinary rows need fewer.
-    fn spare(&self) -> usize {
+    pub(super) fn spare(&self) -> usize {
         self.k.max(20)
     }
 

@@ -64,6 +64,12 @@ impl Selection {
         self.keys.iter().copied().map(Candidate::from_key)
     }
 
+    /// The distance of the last node that is kept. `None` if there are fewer than `keep`.
+    pub(super) fn last_distance(mut self) -> Option<f32> {
+        let last = self.nearest().map(|it| it.distance).reduce(f32::max);
+        last.filter(|_| self.keys.len() == self.keep)
+    }
+
     /// The nearest nodes, nearest first.
     pub(super) fn into_sorted(mut self) -> Vec<Candidate> {
         self.drop_farther();

@@ -10,7 +10,7 @@ use super::{
     selection::Selection,
     sign_blocks::{GATHER_COST, StoredBlocks},
     sign_codes::{Query, SignCodes, Table},
-    walk::{Candidate, NodeDistance, scan},
+    walk::{Candidate, scan},
 };
 use crate::{
     aligned::Aligned,
@@ -27,14 +27,14 @@ use crate::{
 /// The largest error allowance for 1-bit estimates, in standard deviations. It loses a row at the
 /// last hit's distance once in 30,000 times, and nearer rows far less often.
 const DEVIATIONS_MAX: f32 = 4.0;
-/// The allowance for the error of 8-bit codes, in their standard deviations.
-const CODE_DEVIATIONS: f32 = 8.0;
 /// Minimum dimension for 1-bit codes. Below it, their estimates rule out too few rows.
 const DIM_MIN: usize = 256;
 /// A scan derives one missing code for this many of its rows.
 const SCANNED_PER_DERIVED: usize = 12;
 /// This many rows are gathered and estimated in the time in which one is compared by its 8-bit codes.
 const GATHERED_PER_CODE: usize = 5;
+/// Comparing the 8-bit codes of scattered rows takes this many times as long as reading them in order.
+const SCATTERED_COST: usize = 3;
 /// About how many rows are not ruled out, for each hit.
 const KEPT_PER_HIT: usize = 12;
 /// Preparing a query takes as long as comparing this many rows.
@@ -131,7 +131,9 @@ pub(super) fn possible_hits(
     };
     let signs = index.signs.get_or_init(|| SignCodes::new(index, codes));
     let table = signs.derive(index, codes, count / SCANNED_PER_DERIVED, search.cancel)?;
-    let query = table.and_then(|_| signs.query(distance, deviations(search.target)));
+    // In a range far from the query, all hits are about as far as the last one, and as easily lost.
+    let target = search.target.filter(|_| search.range_start().is_none());
+    let query = table.and_then(|_| signs.query(distance, deviations(target)));
     let Some((table, query)) = table.zip(query) else {
         return Ok(None);
     };
@@ -160,9 +162,11 @@ pub(super) fn possible_hits(
             scan.finish()
         },
     )?;
-    let ruled_out = count.saturating_sub(possible.len());
+    let ruled_out = possible
+        .as_ref()
+        .map_or(0, |it| count.saturating_sub(it.len()));
     search.distances.update(|sum| sum + ruled_out as u64);
-    Ok(Some(possible))
+    Ok(possible)
 }
 
 /// A scan in progress.
@@ -173,7 +177,8 @@ struct Scan<'a> {
     /// The data row at each position of the blocks. Stored blocks may have rows that are not allowed.
     rows: &'a [u32],
     allowed: &'a BitSet,
-    /// The positions of the allowed rows with the best estimates.
+    /// The positions of the allowed rows with the best estimates, except those that may be nearer
+    /// than the range.
     best: Selection,
     /// For each block so far, the least distance that each of its rows can have.
     least: Vec<[f32; ROWS]>,
@@ -216,7 +221,11 @@ impl Scan<'_> {
         let mut least = [0.0; ROWS];
         self.query.estimate(block, &mut estimates, &mut least);
         self.least.push(least);
-        for i in ones(greater(&[cutoff; ROWS], &estimates)) {
+        let mut promising = greater(&[cutoff; ROWS], &estimates);
+        if let Some(start) = self.search.range_start() {
+            promising &= greater(&least, &[start; ROWS]);
+        }
+        for i in ones(promising) {
             if self.allowed_row(first + i).is_some() {
                 let distance = estimates[i];
                 let node = (first + i) as u32;
@@ -233,45 +242,47 @@ impl Scan<'_> {
         self.allowed.get(row as usize).then_some(row)
     }
 
-    /// Compares the allowed rows that their estimates do not rule out.
+    /// Compares the allowed rows that their estimates do not rule out. `None` if the range begins so
+    /// far from the query that comparing all rows is faster.
     #[inline(always)]
-    fn finish(mut self) -> Result<Vec<Candidate>, Cancelled> {
+    fn finish(mut self) -> Result<Option<Vec<Candidate>>, Cancelled> {
         let search = self.search;
         let node_of = search.index.nodes();
         let mut nodes = Vec::with_capacity(self.rows.len().min(KEPT_PER_HIT * search.k));
         let mut compared = Vec::with_capacity(nodes.capacity());
-        // For each block, a bit for each of its rows that is compared first.
-        let mut are_first = vec![0_u32; self.least.len()];
+        // For each block, a bit for each of its rows that has been chosen for a comparison.
+        let mut chosen = vec![0_u32; self.least.len()];
         for position in self.best.nearest().map(|it| it.node as usize) {
-            are_first[position / ROWS] |= 1 << (position % ROWS);
+            chosen[position / ROWS] |= 1 << (position % ROWS);
             nodes.push(node_of[self.rows[position] as usize]);
         }
-        scan(&nodes, self.distance, search.cancel, &mut compared)?;
-
-        let bound = self.bound(&compared);
-        nodes.clear();
-        for (at, (least, are_first)) in self.least.iter().zip(are_first).enumerate() {
-            for i in ones(!greater(least, &[bound; ROWS]) & !are_first) {
-                let row = self.allowed_row(at * ROWS + i);
-                nodes.extend(row.map(|row| node_of[row as usize]));
+        if let Some(start) = search.range_start() {
+            self.choose_up_to(start, &mut chosen, &mut nodes);
+            if nodes.len() * SCATTERED_COST > self.allowed.count() {
+                return Ok(None);
             }
         }
         scan(&nodes, self.distance, search.cancel, &mut compared)?;
-        Ok(compared)
+
+        nodes.clear();
+        let end = search.end_of_hits(&compared, self.distance);
+        self.choose_up_to(end, &mut chosen, &mut nodes);
+        scan(&nodes, self.distance, search.cancel, &mut compared)?;
+        Ok(Some(compared))
     }
 
-    /// The distance beyond which no row is a hit, judged by the rows that have been compared.
-    fn bound(&self, compared: &[Candidate]) -> f32 {
-        let k = self.search.k;
-        // Skip outliers, whose codes may make them seem much nearer than they are.
-        let outliers = self.search.blind_spots.outliers();
-        let mut reliable = compared.to_vec();
-        reliable.retain(|it| !outliers.contains(&it.node));
-        if reliable.len() < k {
-            return f32::INFINITY;
+    /// Adds the allowed rows that may be within `distance` to `nodes`, unless they have been chosen before.
+    #[inline(always)]
+    fn choose_up_to(&self, distance: f32, chosen: &mut [u32], nodes: &mut Vec<u32>) {
+        let node_of = self.search.index.nodes();
+        for (at, (least, chosen)) in self.least.iter().zip(chosen).enumerate() {
+            let near = !greater(least, &[distance; ROWS]);
+            for i in ones(near & !*chosen) {
+                let row = self.allowed_row(at * ROWS + i);
+                nodes.extend(row.map(|row| node_of[row as usize]));
+            }
+            *chosen |= near;
         }
-        let (_, last, _) = reliable.select_nth_unstable(k - 1);
-        last.distance + CODE_DEVIATIONS * self.distance.deviation(last.distance)
     }
 }
 

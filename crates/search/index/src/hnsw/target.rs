@@ -69,7 +69,7 @@ impl HnswIndex {
 
     /// Returns how many of the nearest rows are expected to contain `hits` rows that pass the
     /// filter, if `allowed` rows pass in total.
-    fn depth(&self, hits: usize, allowed: usize) -> usize {
+    pub(super) fn depth(&self, hits: usize, allowed: usize) -> usize {
         hits.saturating_mul(self.len()) / allowed.max(1)
     }
 
@@ -79,6 +79,23 @@ impl HnswIndex {
 }
 
 impl Search<'_> {
+    /// Whether walks use the blocks of the fast layout.
+    pub(super) fn has_blocks(&self) -> bool {
+        self.index.neighbours().is_some() && self.tuning.blocks_serve
+    }
+
+    /// Returns the widening step at which a walk of this kind costs as much as this search's scan.
+    pub(super) fn last_step_of(&self, block_use: Option<BlockUse>) -> usize {
+        let allowed = self.allowed();
+        let scan = self.index.scan_cost(allowed, self.k);
+        match block_use {
+            None => last_step(scan),
+            // Ranking by estimates makes a beam about one step cheaper.
+            Some(BlockUse::Ranking) => last_step(scan) + 1,
+            Some(BlockUse::Screening) => last_step(allowed.min(SIGN_SCAN_FACTOR * scan)),
+        }
+    }
+
     /// The nearest allowed nodes, at least `extra` more than the hits. `None` if a scan is the better choice.
     pub(super) fn walk_to_target<D: NodeDistance>(
         &self,
@@ -93,19 +110,12 @@ impl Search<'_> {
         let wanted = self.k + extra;
         let limit = target.limit.clamp(1, self.k);
         let is_filtered = matches!(self.allow, AllowedRows::Bits(_));
-        let has_blocks = index.neighbours().is_some() && self.tuning.blocks_serve;
         let block_use = match limit {
-            _ if !has_blocks || extra > 0 => None,
+            _ if !self.has_blocks() || extra > 0 => None,
             ..=RANKING_LIMIT_MAX => Some(BlockUse::Ranking),
             _ => Some(BlockUse::Screening),
         };
-        let scan = index.scan_cost(allowed, self.k);
-        let last = match block_use {
-            None => last_step(scan),
-            // Ranking by estimates makes a beam about one step cheaper.
-            Some(BlockUse::Ranking) => last_step(scan) + 1,
-            Some(BlockUse::Screening) => last_step(allowed.min(SIGN_SCAN_FACTOR * scan)),
-        };
+        let last = self.last_step_of(block_use);
         let expected = rules.rule(target.recall, index.depth(limit, allowed));
         let mut step = step_of(index.depth(wanted, allowed).max(JUDGED)).max(expected.first_step());
         // The typical width is a mean, which a few long walks raise. Those end in a scan anyway.

@@ -3,6 +3,7 @@
 use std::{
     cell::{Cell, RefCell},
     collections::HashSet,
+    ops::Bound,
     sync::{Arc, Mutex},
 };
 
@@ -103,6 +104,49 @@ impl Rows {
         (found as f32 / (10 * QUERIES) as f32, 1.0 - kept)
     }
 
+    /// Reads all allowed rows after the first in pages, and compares each page with the exact search.
+    /// Returns the mean number of vectors that a page has read.
+    fn check_pages(&self, allow: AllowedRows<'_>) -> usize {
+        const PAGE: usize = 40;
+        let Self { index, cancel, .. } = self;
+        index.derive_sign_codes(cancel).unwrap();
+        let dim = index.dim();
+        let (data, queries) = self.values.split_at(COUNT * dim);
+        let data = &VectorData::F32 { dim, data };
+        let query = &QueryVector::F32(queries[..dim].to_vec());
+        let all = flat_search(
+            data,
+            query,
+            index.metric(),
+            allow,
+            COUNT,
+            &DistanceRange::ALL,
+            cancel,
+        )
+        .unwrap();
+        // No walk has a beam this wide.
+        let ef = 400;
+        let mut vectors_read = 0;
+        for last_returned in all.iter().step_by(PAGE) {
+            let within = &DistanceRange {
+                from: Bound::Excluded(last_returned.distance),
+                to: Bound::Unbounded,
+            };
+            let (hits, stats) = index
+                .search_explained(data, query, PAGE, ef, allow, within, cancel)
+                .unwrap();
+            let rest = all
+                .iter()
+                .copied()
+                .filter(|it| within.contains(it.distance));
+            assert_eq!(hits, Vec::from_iter(rest.take(PAGE)));
+            assert_eq!(stats.method, SearchMethod::CodeScan);
+            // A scan counts one distance for each code, and one for each vector.
+            vectors_read += stats.distances as usize - all.len();
+        }
+        vectors_read / all.len().div_ceil(PAGE)
+    }
+
     /// Checks scans of all rows, of most, and of so few that they are gathered. Returns the least share
     /// that is ruled out.
     #[track_caller]
@@ -138,6 +182,33 @@ fn most_rows_are_ruled_out_and_no_hit() {
             Rows::new(300, metric, |_, _, x| x + 2.0).check() > 0.8,
             "{metric}"
         );
+    }
+}
+
+#[test]
+fn pages_have_every_row_and_read_few_vectors() {
+    let half = BitSet::from_values(&Vec::from_iter(0..COUNT), |row| row % 2 == 0);
+    for (dim, metric) in [
+        (256, Metric::L2),
+        (256, Metric::Cosine),
+        (256, Metric::Ip),
+        (32, Metric::L2),
+    ] {
+        let rows = Rows::new(dim, metric, |_, _, x| x);
+        for allow in [AllowedRows::All, AllowedRows::Bits(&half)] {
+            let vectors = rows.check_pages(allow);
+            assert!((40..COUNT / 5).contains(&vectors), "{metric}: {vectors}");
+        }
+    }
+}
+
+#[test]
+fn pages_lose_no_row_with_clipped_codes_or_an_unusual_length() {
+    // These values are clipped, but too little for their rows to be outliers.
+    let with_peaks = |row, at, x| if row % 50 == 3 && at == 0 { 2.5 } else { x };
+    for metric in [Metric::L2, Metric::Ip] {
+        Rows::new(256, metric, with_peaks).check_pages(AllowedRows::All);
+        Rows::new(256, metric, |row, _, x| x * (1 + row % 9) as f32).check_pages(AllowedRows::All);
     }
 }
 
