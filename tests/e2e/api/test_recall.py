@@ -177,3 +177,17 @@ def test_iterators_with_one_vector_and_different_filters_keep_their_own_hits(cli
         found[2] += second.next().ids()
         found[1] += first.next().ids()
     assert found == {1: list(order[:120]), 2: list(order[order % 2 == 0][:110])}
+
+
+@pytest.mark.parametrize("lower_bound", [{}, {"range_filter": 0}], ids=["radius", "both"])
+def test_a_range_with_fewer_rows_than_the_limit_is_found_without_comparing_all_rows(client, graph, lower_bound):
+    def search_range(query, rows):
+        distances = np.sort(((ROWS - query) ** 2).sum(axis=1))
+        params = {"radius": float(distances[rows - 1 : rows + 1].mean()), "explain": True} | lower_bound
+        return client.search(graph, [query], limit=1_000, search_params={"params": params})[0]
+
+    answers = [search_range(query, 10) for query in OWN[:10]]
+    assert max(map(len, answers)) == 10
+    assert recalls(answers, l2(OWN[:10])).mean() >= 0.95
+    assert np.median([sum(part["distances"] for part in hits[0]["$explain"]) for hits in answers]) < len(ROWS) / 2
+    assert 290 <= len(search_range(OWN[0], 300)) <= 300

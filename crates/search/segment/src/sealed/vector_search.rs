@@ -24,6 +24,10 @@ use crate::{
 /// An exact search prefetches up to this number of vectors. More of them lie close enough together
 /// for the disk's read-ahead.
 const PREFETCHED_MAX: usize = 1_024;
+/// A search with a radius first tries its limit divided by each of these.
+const TRIAL_DIVISORS: [usize; 2] = [256, 16];
+/// Smaller limits are not tried, because they would save too little.
+const TRIAL_LIMIT_MIN: usize = 32;
 
 /// A vector search in one column of a sealed segment, limited to the rows that it may return.
 pub(super) struct VectorSearch<'a> {
@@ -89,6 +93,9 @@ impl<'a> VectorSearch<'a> {
         beam: Option<Beam>,
         prefetch: Prefetch<'_>,
     ) -> Result<Estimates, SegmentError> {
+        if let Some(hits) = self.few_within_radius(query)? {
+            return Ok(hits.into());
+        }
         let k = self.spec.top_k;
         let (wanted, limit) = beam.map_or((k, k), |beam| (beam.hits_max.min(k), beam.limit));
         let Some(found) = self.estimated(query, wanted, graph_effort(self.spec, limit))? else {
@@ -114,6 +121,31 @@ impl<'a> VectorSearch<'a> {
         } else {
             Ok(outcome.hits.into())
         }
+    }
+
+    /// All rows in the range, if it ends long before the search's limit is reached. Clients ask for all
+    /// rows within a radius by a very large limit, and the time of a graph search grows with its limit.
+    fn few_within_radius(
+        &self,
+        query: &QueryVector,
+    ) -> Result<Option<Vec<Neighbor>>, SegmentError> {
+        let spec = self.spec;
+        let is_graph = matches!(self.plan, Plan::Index(VectorIndex::Hnsw(_)));
+        // With an `ef`, a smaller limit would lower the recall.
+        let has_target = matches!(graph_effort(spec, spec.top_k), HnswEffort::Recall(_));
+        if !is_graph || !has_target || spec.within.to == Bound::Unbounded {
+            return Ok(None);
+        }
+        let limits = TRIAL_DIVISORS
+            .into_iter()
+            .map(|divisor| spec.top_k / divisor);
+        for limit in limits.filter(|limit| *limit >= TRIAL_LIMIT_MIN) {
+            let hits = self.nearest(query, limit)?;
+            if hits.len() < limit {
+                return Ok(Some(hits));
+            }
+        }
+        Ok(None)
     }
 
     /// The candidates of the index for the `k` nearest rows. `None` if it gives no estimates for
@@ -244,30 +276,24 @@ impl<'a> VectorSearch<'a> {
                 let effort = graph_effort(self.spec, k);
                 let one = |position: u32| self.read_ahead(&[position]);
                 let read_ahead = self.prefetch.map(|_| &one as &dyn Fn(u32));
-                let search = |within| {
-                    let (found, stats) = graph.search_reading_ahead(
-                        &data,
-                        query,
-                        k,
-                        effort,
-                        self.allow(),
-                        (within, read_ahead),
-                        self.cancel,
-                    )?;
-                    self.count(stats.method.into(), stats.distances);
-                    Ok::<_, SegmentError>(found)
+                // Without the upper bound, too few hits mean that the graph may have missed rows.
+                let open_ended = DistanceRange {
+                    to: Bound::Unbounded,
+                    ..self.spec.within
                 };
-                let within = &self.spec.within;
-                if matches!(within.from, Bound::Unbounded) {
-                    // The range has only an upper bound. A search without it finds the k nearest
-                    // rows with the usual recall, and the first of them are those in the range.
-                    let mut found = search(&DistanceRange::ALL)?;
-                    let complete = found.len() >= k.min(self.passing);
-                    found.retain(|n| within.contains(n.distance));
-                    return Ok(complete.then_some(found));
-                }
-                let found = search(within)?;
-                Ok((found.len() >= k.min(self.passing)).then_some(found))
+                let (mut found, stats) = graph.search_reading_ahead(
+                    &data,
+                    query,
+                    k,
+                    effort,
+                    self.allow(),
+                    (&open_ended, read_ahead),
+                    self.cancel,
+                )?;
+                self.count(stats.method.into(), stats.distances);
+                let is_complete = found.len() >= k.min(self.passing);
+                found.retain(|hit| self.spec.within.contains(hit.distance));
+                Ok(is_complete.then_some(found))
             }
             // An IVF index scans further lists by itself until it has enough rows.
             VectorIndex::Ivf(lists) => {
