@@ -33,6 +33,7 @@ FILES = (
     "growth",
     "churn",
     "filters",
+    "iterators",
     "partition_key",
     "max_sim",
     "bucket",
