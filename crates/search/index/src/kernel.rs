@@ -13,6 +13,7 @@
 //! | [`floats`] | sums, maxima and rounding that prepare queries and rows                      |
 //! | [`lookup`] | estimated distances to 32 rows at a time, from 1-bit codes                  |
 //! | [`gather`] | a block for those from the 1-bit codes of any rows                           |
+//! | [`hadamard`] | the steps of a Hadamard transform within one register                      |
 //! | [`tile`]   | the distances between 6 rows and 16 query vectors at a time                  |
 //! | [`scalar`] | the reference implementation: plain loops in f64                             |
 
@@ -20,6 +21,7 @@ pub(crate) mod codes;
 pub(crate) mod dense;
 pub(crate) mod floats;
 pub(crate) mod gather;
+pub(crate) mod hadamard;
 mod half16;
 pub(crate) mod lookup;
 pub(crate) mod nibbles;

@@ -6,7 +6,7 @@
 
 use rand_signs::Signs;
 
-use crate::kernel::with_wide_vectors;
+use crate::kernel::{hadamard::transform_eights, with_wide_vectors};
 
 /// Number of transforms. After four of them, each element depends on all others.
 pub(crate) const PASSES: usize = 4;
@@ -42,14 +42,7 @@ fn rotate_by_any(x: &mut [f32], signs: &[f32]) {
 #[inline(always)]
 fn hadamard(x: &mut [f32]) {
     let scale = 1.0 / (x.len() as f32).sqrt();
-    for c in x.as_chunks_mut::<8>().0 {
-        let [a, b, c0, d, e, f, g, h] = c.map(|x| x * scale);
-        let (a, b, c0, d) = (a + b, a - b, c0 + d, c0 - d);
-        let (e, f, g, h) = (e + f, e - f, g + h, g - h);
-        let (a, b, c0, d) = (a + c0, b + d, a - c0, b - d);
-        let (e, f, g, h) = (e + g, f + h, e - g, f - h);
-        *c = [a + e, b + f, c0 + g, d + h, a - e, b - f, c0 - g, d - h];
-    }
+    transform_eights(x.as_chunks_mut().0, scale);
     // The loop below is slow for short distances. These two steps stay in registers.
     for c in x.as_chunks_mut::<32>().0 {
         for i in 0..8 {
