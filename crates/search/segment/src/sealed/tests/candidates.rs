@@ -190,7 +190,7 @@ fn a_segment_whose_estimates_are_far_off_is_searched_again() {
 }
 
 #[test]
-fn a_search_with_a_lower_bound_names_the_vectors_of_both_pages_and_walks_by_codes() {
+fn a_search_with_a_lower_bound_compares_codes_and_prefetches_the_vectors_of_its_page() {
     let schema = dense();
     let v = schema.field("v").unwrap();
     let segments = &segments(&schema, Metric::L2)[..1];
@@ -200,10 +200,10 @@ fn a_search_with_a_lower_bound_names_the_vectors_of_both_pages_and_walks_by_code
     let page = exactly(segments, &spec).remove(0);
     spec.within.from = Bound::Excluded(page[9].distance);
     let (hits, work, named) = together(segments, &spec, LARGE);
-    assert_eq!((work[0].method, hits[0].len()), (Method::Graph, 10));
-    assert!(hits[0].iter().all(|hit| !page.contains(hit)));
+    assert_eq!((work[0].method, hits[0].len()), (Method::CodeScan, 10));
+    assert_eq!(hits, exactly(segments, &spec));
     assert!(
-        (20..work[0].distances / 2).contains(&(named as u64)),
+        (10..work[0].distances / 10).contains(&(named as u64)),
         "{named} vectors"
     );
 }
