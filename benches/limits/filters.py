@@ -39,7 +39,7 @@ def _uuid(key: int) -> str:
     return hashlib.sha256(str(key).encode()).hexdigest()[:32]
 
 
-def _vectors(setup: Setup, rows: int) -> tuple[np.ndarray, np.ndarray]:
+def repeated_vectors(setup: Setup, rows: int) -> tuple[np.ndarray, np.ndarray]:
     """Rows and queries. Where --data has too few rows, they are repeated with noise."""
     base, queries = vectors_of(setup, rows, 384, real=True)
     vectors = np.resize(base, (rows, base.shape[1]))
@@ -151,7 +151,7 @@ def _load(container: Container, rows: list[Row], vectors: np.ndarray, is_declare
 @case
 def filter_kinds(setup: Setup) -> Iterator[Finding]:
     """A search of 200,000 rows with patterns, arithmetic and lists in its filter, over one without a filter"""
-    vectors, queries = _vectors(setup, setup.rows or setup.size(20_000, 200_000))
+    vectors, queries = repeated_vectors(setup, setup.rows or setup.size(20_000, 200_000))
     words = _words()
     rows = _rows(len(vectors), words)
     for fields in ("dynamic", "declared"):
@@ -179,7 +179,7 @@ def filter_kinds(setup: Setup) -> Iterator[Finding]:
 @case
 def orders_and_groups(setup: Setup) -> Iterator[Finding]:
     """The CPU time of queries that sort or group 200,000 rows by fields without an index"""
-    vectors = _vectors(setup, setup.rows or setup.size(20_000, 200_000))[0]
+    vectors = repeated_vectors(setup, setup.rows or setup.size(20_000, 200_000))[0]
     rows = _rows(len(vectors), _words())
     for fields in ("dynamic", "declared"):
         with setup.container(AMPLE) as container:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import numpy as np
-from churn import enough_vectors
+from filters import repeated_vectors
 from growth import AMPLE, NAME, RECALL_MIN, ROUNDS, Searches, fill, flush
 from setup import Finding, Setup, case
 
@@ -16,7 +16,7 @@ ITERATORS = ((20, 5, 200), (20, 50, 30), (100, 50, 10), (1_000, 1, 30), (1_000, 
 @case
 def iterator_pages(setup: Setup) -> Iterator[Finding]:
     """The CPU time of search iterators over 200,000 rows, by the length and the number of their pages"""
-    vectors, queries = enough_vectors(setup, setup.rows or setup.size(40_000, 200_000))
+    vectors, queries = repeated_vectors(setup, setup.rows or setup.size(40_000, 200_000))
     with setup.container(AMPLE) as container:
         client = fill(setup, container, vectors)
         flush(container, client)
