@@ -56,8 +56,8 @@ def test_a_search_visits_the_near_segments_and_an_exact_one_all(start_server):
         found, visits = search(**params)
         assert found == [exact(query, live) for query in queries]
         assert visits >= 0.8 * FLUSHES
-    pages = client.search_iterator("c", queries[:1], batch_size=10, search_params={"params": {"recall": 0.5}})
-    assert visited(server, pages.next)[1] >= 0.8 * FLUSHES
+    options = {"batch_size": 10, "search_params": {"params": {"recall": 0.5}}}
+    assert visited(server, lambda: client.search_iterator("c", queries[:1], **options).next())[1] >= 0.8 * FLUSHES
     assert client.query("c", output_fields=["count(*)"])[0]["count(*)"] == len(live) + 1
     assert [row["id"] for row in client.get("c", [-1, 0, 1, ROWS - 1, ROWS])] == [-1, 1, ROWS - 1]
 
