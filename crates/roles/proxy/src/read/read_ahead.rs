@@ -197,7 +197,7 @@ fn by_keys_of(hits: &[Hit], view: &View, search: &Search) -> Search {
     });
     let has_key = Predicate::In {
         operand: Operand::Column(FieldAccess::column(view.meta.schema.client_primary())),
-        values: InList::new(keys.collect::<Vec<_>>()),
+        values: InList::new(keys),
     };
     let mut by_keys = search.clone();
     by_keys.plan.params.exact = true;
