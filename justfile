@@ -22,11 +22,11 @@ release *parts:
 # Check format, lints and the rules of the repository
 check:
     scripts/test lint
-    cargo test -q -p holdfast-tidy
+    scripts/dev-cargo test -q -p holdfast-tidy
 
 # Run the tests of one crate: just unit expr
 unit crate:
-    cargo test -p holdfast-{{crate}}
+    scripts/dev-cargo test -p holdfast-{{crate}}
 
 # Run the end-to-end tests; arguments go to pytest: just e2e -k filters
 e2e *words:
@@ -46,12 +46,12 @@ sim *words:
 
 # Run the quorum log on a simulated network: just turmoil --seeds 1000, or just turmoil --seed 17 --trace
 turmoil *words:
-    cargo build-for-tests -p holdfast-wal-turmoil
+    scripts/dev-cargo build-for-tests -p holdfast-wal-turmoil
     target/debug/holdfast-wal-turmoil {{words}}
 
 # Break clusters of real processes under load: just drill kill-primary --repeat 20, or just drill all
 drill *words:
-    cargo build-for-tests -p holdfast -p holdfast-drill
+    scripts/dev-cargo build-for-tests -p holdfast -p holdfast-drill
     target/debug/holdfast-drill run {{words}}
 
 # The same with a release build, for figures: just drill-release region-lost --repeat 20
@@ -61,16 +61,16 @@ drill-release *words:
 
 # Restore random moments of random histories and compare them with a model, 500 in each of two tests
 moments count="500":
-    HOLDFAST_MOMENTS={{count}} cargo test -p holdfast-testkit any_moment -- --nocapture
+    HOLDFAST_MOMENTS={{count}} scripts/dev-cargo test -p holdfast-testkit any_moment -- --nocapture
 
 # Run log-nodes as processes with random faults, by default for half an hour: just drill-log --seconds 600 --seed 7
 drill-log *flags="--seconds 1800":
-    cargo build-for-tests -p holdfast -p holdfast-drill
+    scripts/dev-cargo build-for-tests -p holdfast -p holdfast-drill
     target/debug/holdfast-drill log-faults {{flags}}
 
 # Upgrade from the release before under load, roll back, upgrade again and finish: just drill-upgrade --old BINARY
 drill-upgrade *flags:
-    cargo build-for-tests -p holdfast
+    scripts/dev-cargo build-for-tests -p holdfast
     tests/e2e/run drills/upgrade_drill.py {{flags}}
 
 # Run two regions over a slow link through seeding, switchovers and failovers: just drill-regions switchover
@@ -149,7 +149,7 @@ format:
 
 # Write the settings page and the files in configs/ again, from the code
 configs:
-    cargo build-for-tests -p holdfast
+    scripts/dev-cargo build-for-tests -p holdfast
     python3 docs/tools/settings.py "${CARGO_TARGET_DIR:-target}/debug/holdfast"
 
 # Build the manual as a book with search, in target/book. Needs mdbook

@@ -83,7 +83,7 @@ release_part() {
             step cluster-recall cluster -k on_real_embeddings
             ;;
         simulation) step simulation "$bin/holdfast-sim" --minutes "${HOLDFAST_SWEEP_MINUTES:-60}" ;;
-        moments) HOLDFAST_MOMENTS=500 step moments cargo test -p holdfast-testkit any_moment ;;
+        moments) HOLDFAST_MOMENTS=500 step moments scripts/dev-cargo test -p holdfast-testkit any_moment ;;
         log)
             quorum_log
             step log-faults "$bin/holdfast-drill" log-faults --seconds 600
@@ -95,7 +95,7 @@ release_part() {
         copy) step copy copy_drill ;;
         limits) step limits .venv/bin/python benches/limits --bin "$HOLDFAST_BIN" --short ;;
         index)
-            step awkward-vectors cargo test -p holdfast-index --test awkward -- --ignored
+            step awkward-vectors scripts/dev-cargo test -p holdfast-index --test awkward -- --ignored
             step memcheck memcheck
             ;;
         arm) step arm arm_kernels ;;
