@@ -32,3 +32,4 @@ pub use connection::Connection;
 pub use connector::Connector;
 pub use listener::{Acceptor, Listener};
 pub use options::{Mode, Options, PeerMode, PeerOptions};
+pub use serve::Handler;

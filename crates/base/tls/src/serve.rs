@@ -1,26 +1,46 @@
-//! Serves HTTP on a listener or a connection, so that the server is compiled once for all routers.
+//! Serves HTTP on a listener or a connection.
+//!
+//! Nothing here is generic or `async`, so the HTTP server is compiled once, and with this crate's
+//! optimisation. Otherwise it would be compiled in the program's crate, which has less or none.
 
-use std::pin::Pin;
+use std::{convert::Infallible, sync::Arc};
 
-use futures::{StreamExt, stream};
-use tonic::transport::{Error, server::Router};
+use futures::{StreamExt, future::BoxFuture, stream};
+use tonic::{
+    body::Body,
+    codegen::http::{Request, Response},
+    transport::{Error, Server, server::Router},
+};
 
 use crate::{Connection, Listener};
 
-type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+/// Answers every request of a port.
+pub type Handler = Arc<
+    dyn Fn(Request<Body>) -> BoxFuture<'static, Result<Response<Body>, Infallible>> + Send + Sync,
+>;
+
+type Stop = BoxFuture<'static, ()>;
+type Serving = BoxFuture<'static, Result<(), Error>>;
 
 impl Listener {
     /// Answers requests until `stop` resolves and those in progress have ended.
     #[must_use]
-    pub fn serve(self, router: Router, stop: BoxFuture<()>) -> BoxFuture<Result<(), Error>> {
+    pub fn serve(self, router: Router, stop: Stop) -> Serving {
         Box::pin(router.serve_with_incoming_shutdown(self.boxed(), stop))
+    }
+
+    /// Like [`Listener::serve`], but `handler` does its own routing.
+    #[must_use]
+    pub fn serve_handler(self, server: Server, handler: Handler, stop: Stop) -> Serving {
+        let service = tower::service_fn(move |request| handler(request));
+        Box::pin(server.serve_with_incoming_shutdown(service, self.boxed(), stop))
     }
 }
 
 impl Connection {
     /// Like [`Listener::serve`]. It also ends when the connection is closed.
     #[must_use]
-    pub fn serve(mut self, router: Router, stop: BoxFuture<()>) -> BoxFuture<Result<(), Error>> {
+    pub fn serve(mut self, router: Router, stop: Stop) -> Serving {
         // The server stops when there are no more connections.
         let rest = stream::pending().take_until(self.dropped());
         let connections = stream::iter([std::io::Result::Ok(self)]).chain(rest);

@@ -28,7 +28,7 @@ use tonic::{
 };
 use tonic_health::{ServingStatus, server::HealthReporter};
 
-use crate::{connection_age, http::Endpoints, shortcut::Shortcut, unread_body::read_after_refusal};
+use crate::{connection_age, http::Endpoints, shortcut, unread_body::read_after_refusal};
 
 /// Serves the public API over gRPC and REST, health checks and reflection until shutdown. The
 /// console reaches the same routes through `endpoints`.
@@ -61,13 +61,10 @@ pub async fn serve(
         let serving = connection_age::serve(listener, server, routes, age_max, shutdown.clone());
         return Ok((health, shutdown.spawn(serving)));
     }
-    let services = Shortcut {
-        milvus: admin.proxy.clone().into_server(),
-        others: Routes::from(routes).prepare(),
-    };
-    let stop = shutdown.token().cancelled_owned();
-    let serving = server.serve_with_incoming_shutdown(services, listener, stop);
-    let serving = shutdown.spawn(Box::pin(serving));
+    let milvus = admin.proxy.clone().into_server();
+    let handler = shortcut::handler(milvus, Routes::from(routes).prepare());
+    let stop = Box::pin(shutdown.token().cancelled_owned());
+    let serving = shutdown.spawn(listener.serve_handler(server, handler, stop));
     Ok((health, serving))
 }
 
