@@ -66,5 +66,7 @@ mod upgrade;
 pub use host::{Host, System};
 pub use program::main;
 
-/// The version, followed by `+` and the commit if that is known.
+/// The version. After a `+` it has the commit if that is known, and [`BUILD`] unless that is `release`.
 const VERSION: &str = env!("BUILD_VERSION");
+/// How far this program is optimised: `release`, `quick` or `debug`.
+const BUILD: &str = env!("BUILD_KIND");

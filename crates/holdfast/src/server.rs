@@ -35,7 +35,7 @@ use tokio::{net::TcpListener, sync::watch, task::JoinHandle};
 use tonic_health::{ServingStatus, server::HealthReporter};
 
 use crate::{
-    Host, VERSION, login,
+    BUILD, Host, VERSION, login,
     roles::{Process, Roles},
     site::{self, Site},
     standalone::{DRAIN_MAX, bind},
@@ -112,6 +112,7 @@ pub(crate) async fn run(host: &dyn Host, config: Config) -> anyhow::Result<()> {
             names += &format!(" {what}={}", listener.local_addr()?);
         }
     }
+    names += &format!(" build={BUILD}");
     names += &format!(" http={http_address} data={}", config.data_dir.display());
     if has_clients {
         names += &format!(" console={}", console_url(&config, http_address));

@@ -30,7 +30,7 @@ use tokio::net::TcpListener;
 
 use self::public_address::PublicAddress;
 use crate::{
-    Host, VERSION, login,
+    BUILD, Host, VERSION, login,
     roles::{Backends, Process, Roles},
     site::{self, Site},
     supervision::{console_url, end_of_input, report_ready},
@@ -100,7 +100,7 @@ pub(crate) async fn run(host: &dyn Host, config: Config, stop_at_eof: bool) -> a
 
     endpoints.set(Readiness::Ready);
     report_ready(&format!(
-        "grpc={grpc_address} http={http_address} data={} console={}",
+        "grpc={grpc_address} build={BUILD} http={http_address} data={} console={}",
         config.data_dir.display(),
         console_url(&config, http_address)
     ));

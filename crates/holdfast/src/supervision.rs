@@ -18,8 +18,8 @@ use tokio::{
 pub(crate) const TERMINATE: &str = "SIGTERM";
 
 /// Tells whoever started this process that it is ready: by a line on standard output, and if it was
-/// systemd, by its notification. `names` are the process's addresses and folders. Errors are ignored: a
-/// closed output is no reason to stop.
+/// systemd, by its notification. `names` are the process's build, addresses and folders. Errors are
+/// ignored: a closed output is no reason to stop.
 pub(crate) fn report_ready(names: &str) {
     let line = format!("holdfast ready {names}\n");
     drop(io::Write::write_all(&mut io::stdout(), line.as_bytes()));
