@@ -56,6 +56,9 @@ impl Policy {
 
 /// Whether a site in this state promises the primary of a term not to take over during a lease.
 pub(crate) fn gives_lease(standby: &Group, term: u64, primary: SiteId) -> bool {
+    // A lease for another term or primary would keep a replaced primary acknowledging. A site that
+    // is not active does not follow, and may be taking over. A suspecting site is waiting for its
+    // last lease to run out, so a new one would outlast that wait.
     (standby.term, standby.primary) == (term, primary)
         && standby.phase == Phase::Active
         && !(standby.failover.is_suspecting && kept(Rule::NoLeaseWhileSuspecting))
@@ -96,6 +99,8 @@ impl Leases {
     /// Renews the lease for acknowledging alone, if `stored` shows this site as an unpaired
     /// primary. `asked` is a time before `stored` was read.
     pub(crate) fn read(&mut self, me: SiteId, stored: &Group, asked: Duration, policy: Policy) {
+        // Once the primary has a partner, this lease must run out: the partner may take over later,
+        // and waits only for the leases that it has given itself.
         if stored.primary == me && stored.failover.pairing == Pairing::Alone {
             self.alone = Lease {
                 term: stored.term,
@@ -139,18 +144,29 @@ impl Leases {
 
     /// What the primary of `group` may do now. The group may be out of date.
     pub(crate) fn permit(&self, group: &Group, policy: Policy, now: Duration) -> Permit {
+        // A lease from another term promises nothing about this one.
         let holds = |lease: Lease| lease.term == group.term && now < lease.until;
+        // The stored mode and the setting differ until the pairing has caught up with a change of
+        // the setting. Either promises that the partner has every acknowledged write.
         let waits = group.failover.is_synchronous || policy.is_synchronous();
         if self.is_superseded(group) || self.is_in_doubt {
+            // A forced failover waits for no lease, so another site may be acknowledging already.
             Permit::NotYet
         } else if !policy.needs_lease(group) || holds(self.alone) {
+            // No site can take over by itself: there is no pairing, or it is too young to name a
+            // successor.
             Permit::Now
         } else if !holds(self.from_partner) && kept(Rule::LeaseBeforeAck) {
+            // The partner may have taken over, and two sites would acknowledge.
             Permit::NotYet
         } else if waits && kept(Rule::PartnerBeforeAck) {
+            // A failover would lose a write that the partner lacks.
             Permit::After(self.partner)
         } else {
             Permit::Now
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

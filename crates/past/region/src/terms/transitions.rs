@@ -52,17 +52,18 @@ pub(crate) fn forked(group: &Group, fork: Fork, since: Timestamp) -> Group {
 ///
 /// Operators may force two sites into the same term. The one with the higher number stays primary.
 pub(crate) fn heard(me: SiteId, ours: &Group, theirs: &Group, policy: Policy) -> Option<Group> {
+    // Messages arrive late and repeatedly. Adopting an earlier term would bring a replaced primary
+    // back, and adopting the same one again would reset the pairing.
     if (theirs.term, theirs.primary) <= (ours.term, ours.primary) {
         return None;
     }
     let is_same = |(a, b): &(&Fork, &Fork)| (a.term, a.primary) == (b.term, b.primary);
     let pairs = ours.forks.iter().zip(&theirs.forks);
     let common = pairs.take_while(is_same).count();
-    let has_nothing_else = ours.primary != me
-        && matches!(ours.phase, Phase::Active | Phase::Held)
-        && common == ours.forks.len()
-        && theirs.forks[common..].iter().all(|fork| fork.is_planned);
-    if theirs.primary == me && !has_nothing_else {
+    let is_prefix = has_prefix_of_their_log(me, ours, theirs, common);
+    // A site that is named as the primary must not serve a log that may differ from the one that
+    // was handed over.
+    if theirs.primary == me && !is_prefix {
         return None;
     }
     Some(changed(ours, |next| {
@@ -81,13 +82,33 @@ pub(crate) fn heard(me: SiteId, ours: &Group, theirs: &Group, policy: Policy) ->
                     ..Failover::default()
                 };
             }
-        } else if has_nothing_else || !kept(Rule::FenceDiverged) {
+        } else if is_prefix || !kept(Rule::FenceDiverged) {
+            // The new primary has every record of this site, so there is nothing to salvage.
             next.phase = Phase::Active;
         } else if ours.phase != Phase::Seeding {
+            // Following would append the primary's records to a log that may differ from its own.
+            // A site that is seeding needs no fence: it is replacing its log already.
             next.phase = Phase::Fenced;
             next.failover.diverged = Some(divergence(me, ours, theirs, common));
         }
     }))
+}
+
+/// Whether the history of `theirs` certainly has every record of this site. The first `common` forks
+/// are the same.
+fn has_prefix_of_their_log(me: SiteId, ours: &Group, theirs: &Group, common: usize) -> bool {
+    // A primary that hands over stores the next term itself. One that learns of that term from
+    // another site has not stopped writing at the fork.
+    let is_standby = ours.primary != me;
+    // A fenced site has records to salvage, and a seeding one has not finished replacing its log. A
+    // held standby site has only paused following.
+    let is_intact = matches!(ours.phase, Phase::Active | Phase::Held);
+    // A fork that only this site knows began a term whose records the other history lacks.
+    let shares_all_forks = common == ours.forks.len();
+    // A switchover hands over the whole log. A failover forks where the new primary's copy ended,
+    // and this site may have received more than that.
+    let missed_only_switchovers = theirs.forks[common..].iter().all(|fork| fork.is_planned);
+    is_standby && is_intact && shares_all_forks && missed_only_switchovers
 }
 
 /// The last records that this site shares with `theirs`. The first `common` forks are the same.
@@ -95,13 +116,19 @@ fn divergence(me: SiteId, ours: &Group, theirs: &Group, common: usize) -> Fork {
     let mut found = theirs.forks.get(common).cloned().unwrap_or_default();
     let own = ours.forks.get(common);
     let earlier = ours.failover.diverged.as_ref();
+    // The histories part at the earliest of their next fork, our next fork, and a divergence that
+    // is not salvaged yet. From a later position, the salvage would miss records.
     for other in own.into_iter().chain(earlier) {
         for (channel, lsn) in &mut found.positions {
             *lsn = (*lsn).min(other.positions.get(channel).copied().unwrap_or_default());
         }
     }
     (found.term, found.revision) = match earlier {
+        // A site that is fenced again has written nothing since, and its salvage is named after the
+        // term of the first divergence.
         Some(earlier) => (earlier.term, earlier.revision),
+        // A fork's revision counts in the metadata of the primary before it. At any other site, it
+        // would select the wrong definitions for the salvage.
         None if ours.primary == me && own.is_none() => (ours.term, found.revision),
         None => (ours.term, UNKNOWN_REVISION),
     };
@@ -115,3 +142,6 @@ pub(crate) fn salvaged(group: &Group) -> Group {
         next.failover = Failover::default();
     })
 }
+
+#[cfg(test)]
+mod tests;
