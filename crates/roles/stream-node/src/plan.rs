@@ -34,6 +34,8 @@ pub(crate) fn plan(
     let placement = placement(members);
     let assignment = |channel: &ChannelId| {
         let mut order = placement.order(u64::from(channel.0));
+        // An override for a node that is gone or leaving is ignored, or no node would be the first
+        // choice.
         let chosen = overrides.get(channel);
         let chosen =
             chosen.and_then(|node| placement.candidates.iter().position(|s| s.node == *node));
@@ -43,12 +45,17 @@ pub(crate) fn plan(
         let place = order
             .iter()
             .position(|i| &*placement.candidates[*i].node == me);
+        // The record of an owner outlives its node. An owner that is not among the stream-nodes
+        // counts as none, so that the channel is taken without waiting for a hand-over.
         let owner = owners.get(channel);
         let owner = owner.and_then(|owner| nodes(members).find(|m| m.node == owner.node));
         match (place, owner) {
             // This node is the recorded owner, from an earlier run or from a take-over that failed
-            // halfway. No other node owns the channel.
+            // halfway. No other node owns the channel, so it would have no writer until the first
+            // choice is ready. A leaving node must not claim again what it is handing over.
             (_, Some(owner)) if &*owner.node == me && !owner.leaving => Assignment::Own,
+            // Claiming the channel at once would stop its live owner while this node still has to
+            // load it.
             (Some(0), Some(owner)) => Assignment::TakeOver {
                 is_urgent: owner.leaving,
             },
@@ -68,6 +75,7 @@ fn nodes(members: &[Member]) -> impl Iterator<Item = &Member> {
 fn placement(members: &[Member]) -> Placement {
     Placement {
         candidates: nodes(members)
+            // A leaving node that stayed the first choice would never be relieved.
             .filter(|m| !m.leaving)
             .map(Candidate::from)
             .collect(),
@@ -113,6 +121,8 @@ pub fn balance_channels(
         let least = (0..candidates.len())
             .min_by(by(1))
             .expect("there are candidates");
+        // A move that leaves the receiver as loaded as the giver was gains nothing, and the channel
+        // could move back and forth forever.
         if load(least, 1) >= load(most, 0) {
             break;
         }
@@ -136,6 +146,7 @@ pub fn balance_channels(
 fn prefer(chosen: usize, order: &mut Vec<usize>, placement: &Placement) {
     order.retain(|candidate| *candidate != chosen);
     let zone = |candidate: usize| &placement.candidates[candidate].zone;
+    // A standby in the zone of its owner would be lost together with it.
     order.sort_by_key(|candidate| zone(*candidate) == zone(chosen));
     order.insert(0, chosen);
     order.truncate(placement.copies);
@@ -204,6 +215,41 @@ mod tests {
             .into_iter()
             .map(|id| (id, owner.clone()))
             .collect()
+    }
+
+    #[test]
+    fn an_assignment_follows_from_the_place_of_a_node_and_the_recorded_owner() {
+        use Assignment::{Nothing, Own, StandBy, TakeOver};
+        let first = "stream-0";
+        let second = "stream-1";
+        let third = "stream-2";
+        let leaving = "stream-3";
+        let other_role = "stream-4";
+        // The override decides the first choice, and the zones decide the second.
+        let mut members = members(&["a", "b", "a", "a", "a"]);
+        members[3].leaving = true;
+        members[4].roles.clear();
+        let channel = ChannelId(0);
+        let overrides = BTreeMap::from([(channel, Arc::<str>::from(first))]);
+        let relaxed = TakeOver { is_urgent: false };
+        let urgent = TakeOver { is_urgent: true };
+        // The case, this node, the recorded owner, and the assignment.
+        let rows = [
+            ("no owner", first, None, Own),
+            ("the owner is gone", first, Some("gone"), Own),
+            ("the owner has no such role", first, Some(other_role), Own),
+            ("a live owner", first, Some(third), relaxed),
+            ("a leaving owner", first, Some(leaving), urgent),
+            ("the second choice", second, None, StandBy),
+            ("no choice", third, None, Nothing),
+            ("no choice, but the owner", third, Some(third), Own),
+            ("the owner, but leaving", leaving, Some(leaving), Nothing),
+        ];
+        for (name, me, owner, expected) in rows {
+            let owners = owner.map(owned_by).unwrap_or_default();
+            let planned = plan(&members, &[channel], &owners, &overrides, me);
+            assert_eq!(planned[&channel], expected, "{name}");
+        }
     }
 
     #[test]

@@ -99,9 +99,13 @@ impl StreamNodeService {
                 && owner.epoch > owned.channel.epoch
                 && &*owner.node != me
             {
-                // This node would otherwise notice only with its next write.
+                // Another node has claimed the channel, which this one would otherwise notice only
+                // with its next write. An earlier epoch is an outdated entry, and a later one of
+                // this node is its own attempt to reopen the channel.
                 owned.channel.stop_writes(StopReason::Fenced);
             }
+            // When an owner fails, only the planned nodes replace it. A leaving node must not get
+            // the channel.
             supervisor.may_take_over(assignment != Assignment::Nothing);
             // An owner continues until another node takes over, and a take-over in progress is not
             // stopped.
@@ -109,26 +113,21 @@ impl StreamNodeService {
                 continue;
             }
             let is_hot = matches!(*supervisor.status().borrow(), Status::Hot);
-            let target = match assignment {
-                // The list of owners is behind: another node took the channel from this one.
-                _ if owners
-                    .get(&id)
-                    .is_some_and(|o| supervisor.has_lost(o.epoch)) =>
-                {
-                    Target::Standby
-                }
-                Assignment::Own if is_settled => Target::Owner,
-                Assignment::TakeOver { is_urgent: true } if is_hot => Target::Owner,
-                Assignment::TakeOver { is_urgent: false } if is_hot && may_rebalance => {
-                    may_rebalance = false;
-                    rebalanced = true;
-                    Target::Owner
-                }
-                Assignment::Own | Assignment::TakeOver { .. } | Assignment::StandBy => {
-                    Target::Standby
-                }
-                Assignment::Nothing => Target::Nothing,
+            let has_lost = owners
+                .get(&id)
+                .is_some_and(|o| supervisor.has_lost(o.epoch));
+            let readiness = Readiness {
+                has_lost,
+                is_settled,
+                is_hot,
+                may_rebalance,
             };
+            let target = target_for(assignment, readiness);
+            let is_rebalance = assignment == Assignment::TakeOver { is_urgent: false };
+            if is_rebalance && target == Target::Owner {
+                may_rebalance = false;
+                rebalanced = true;
+            }
             supervisor.set_target(target);
         }
         rebalanced
@@ -146,5 +145,94 @@ impl StreamNodeService {
             }
         };
         tokio::time::timeout(deadline, handed_over).await.is_ok()
+    }
+}
+
+/// What decides whether a node acts on its assignment now.
+#[derive(Clone, Copy)]
+struct Readiness {
+    /// The list of owners still shows an epoch that another node has taken from this one.
+    has_lost: bool,
+    /// The list of members has not changed for [`SETTLED_AFTER`].
+    is_settled: bool,
+    /// This node has the channel's state in memory.
+    is_hot: bool,
+    /// This node has taken no channel from a healthy owner for [`REBALANCE_EVERY`].
+    may_rebalance: bool,
+}
+
+/// The role that a node should have for a channel that it does not own.
+fn target_for(assignment: Assignment, readiness: Readiness) -> Target {
+    let Readiness {
+        has_lost,
+        is_settled,
+        is_hot,
+        may_rebalance,
+    } = readiness;
+    match assignment {
+        // The assignment comes from an outdated list of owners, and would take the channel back
+        // from the node that has just taken it.
+        _ if has_lost => Target::Standby,
+        // Of nodes that start together, the first would otherwise take every channel.
+        Assignment::Own if is_settled => Target::Owner,
+        // A cold node would stop the owner's writes for as long as it loads the channel.
+        Assignment::TakeOver { is_urgent: true } if is_hot => Target::Owner,
+        // Each take-over pauses a channel's writes. Those that can wait come one at a time.
+        Assignment::TakeOver { is_urgent: false } if is_hot && may_rebalance => Target::Owner,
+        // A node that has to wait follows the log meanwhile, which makes it hot.
+        Assignment::Own | Assignment::TakeOver { .. } | Assignment::StandBy => Target::Standby,
+        Assignment::Nothing => Target::Nothing,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_claims_a_channel_only_when_it_is_ready() {
+        use Target::{Nothing, Owner, Standby};
+        let ready = Readiness {
+            has_lost: false,
+            is_settled: true,
+            is_hot: true,
+            may_rebalance: true,
+        };
+        let lost = Readiness {
+            has_lost: true,
+            ..ready
+        };
+        let unsettled = Readiness {
+            is_settled: false,
+            ..ready
+        };
+        let cold = Readiness {
+            is_hot: false,
+            ..ready
+        };
+        let too_soon = Readiness {
+            may_rebalance: false,
+            ..ready
+        };
+        let own = Assignment::Own;
+        let urgent = Assignment::TakeOver { is_urgent: true };
+        let rebalance = Assignment::TakeOver { is_urgent: false };
+        let rows = [
+            ("free", own, ready, Owner),
+            ("free, cold", own, cold, Owner),
+            ("free, members change", own, unsettled, Standby),
+            ("just lost", own, lost, Standby),
+            ("urgent", urgent, ready, Owner),
+            ("urgent, cold", urgent, cold, Standby),
+            ("urgent, after another", urgent, too_soon, Owner),
+            ("rebalance", rebalance, ready, Owner),
+            ("rebalance, cold", rebalance, cold, Standby),
+            ("rebalance, after another", rebalance, too_soon, Standby),
+            ("second choice", Assignment::StandBy, ready, Standby),
+            ("no choice", Assignment::Nothing, ready, Nothing),
+        ];
+        for (name, assignment, readiness, expected) in rows {
+            assert_eq!(target_for(assignment, readiness), expected, "{name}");
+        }
     }
 }

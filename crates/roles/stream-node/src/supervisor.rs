@@ -363,10 +363,15 @@ impl ChannelSupervisor {
         loop {
             let failed = components.wal.writer_lost(self.id).await;
             let is_ready = matches!(*self.status.borrow(), Status::Hot);
+            // A lost writer is only a hint. A cold node that acted on it would stop an owner that
+            // may be alive, for as long as it loads the channel.
             if !is_ready || !self.may_take_over.load(Ordering::Relaxed) {
                 continue;
             }
             match holdfast_meta::current_epoch(&*components.meta, &key).await {
+                // With a later epoch, another node has replaced the failed owner already, and would
+                // be fenced. A claim of this process is from its own failed attempt, which only the
+                // plan repeats.
                 Ok(Some(claim)) if claim.epoch == failed && claim.owner != self.node.owner => {
                     return failed;
                 }

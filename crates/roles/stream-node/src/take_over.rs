@@ -128,6 +128,9 @@ async fn open(
     watch.lap("replay");
     let StateAt { state, .. } = state_at;
     state.forget_dropped_partitions()?;
+    // New records must get timestamps above those of the records before the checkpoint, of the
+    // reads that earlier owners have answered, and of earlier terms. Otherwise a write could appear
+    // in the past of a read.
     state.observe(replay_after.ts);
     let floor = watermark.ceiling().max(role.since);
     if role.is_home {
@@ -169,7 +172,8 @@ async fn catch_up(node: &Node, state_at: StateAt, last: Lsn) -> Option<(StateAt,
         tail,
     } = state_at;
     if position > last {
-        // That record is not in the log, so the state is wrong.
+        // The state has a record that the recovered log lacks. The next write would get the same
+        // position, and reads would show rows that a restart loses.
         tracing::error!(
             channel = %state.id, %position, %last,
             "this standby stream-node had applied a record that the log does not have; discarding its state \
@@ -223,6 +227,7 @@ async fn replay(
     position: Lsn,
     last: Lsn,
 ) -> Result<u64, Failure> {
+    // A reader of the log waits for the next record, and none comes until this take-over is done.
     if position >= last {
         return Ok(0);
     }
@@ -295,6 +300,20 @@ mod tests {
         let refused = take_over(CHANNEL, &node, &mut None).await.err().unwrap();
         assert_eq!(refused.failure.code, Code::Corrupt);
         assert!(refused.claim.unwrap().is_current().await.unwrap());
+    }
+
+    #[tokio::test]
+    async fn a_state_that_is_ahead_of_the_log_is_discarded() {
+        let dir = tempfile::tempdir().unwrap();
+        let node = node(&dir).await;
+        let opened = take_over(CHANNEL, &node, &mut None).await.ok().unwrap();
+        // The case, the position of the state, and whether it is used. The log is empty.
+        let rows = [("at the end", 0, true), ("ahead", 1, false)];
+        for (name, position, expected) in rows {
+            let held = StateAt::upto(Arc::clone(&opened.channel.state), Lsn(position));
+            let caught_up = catch_up(&node, held, Lsn(0)).await;
+            assert_eq!(caught_up.is_some(), expected, "{name}");
+        }
     }
 
     #[tokio::test]
