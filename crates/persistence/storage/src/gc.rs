@@ -89,18 +89,27 @@ pub fn plan(
             continue;
         }
         let dropped = evidence.dropped.contains(&collection);
-        let alive = name
+        let has_manifest = name
             .shard()
             .is_some_and(|s| evidence.shards.contains_key(&s));
+        // After a pointer went back, the files of the lost commits look unreachable, and may be the
+        // only copy of their rows.
         let suspected = name.shard().is_some_and(|s| suspect.contains(&s));
-        if !dropped && !alive {
+        // Without a readable manifest or the proof of a drop, nothing shows what a shard needs.
+        // After the loss of the metadata store, all its objects would look unreachable.
+        let is_proven = dropped || has_manifest;
+        if !is_proven {
             plan.unproven += 1;
         }
+        // A branch whose needs are unknown may name any segment file or index of its ancestor. It
+        // can name no other kind of object.
         let may_be_shared = matches!(name,
             ObjectName::SegmentFile { shard, .. } | ObjectName::Index { shard, .. }
                 if spared.contains(&shard));
         let needed = may_be_shared || evidence.reachable.contains(path);
-        if (dropped || alive) && !suspected && !needed && *age > grace {
+        // A young object may belong to a commit that has not finished.
+        let is_old = *age > grace;
+        if is_proven && !suspected && !needed && is_old {
             plan.condemn_or_delete(path, condemned, now, grace);
         }
         left.insert(collection);
@@ -108,6 +117,8 @@ pub fn plan(
     // The proof is deleted when nothing else of the collection is left: without it, the rest could
     // never be deleted.
     for (path, age) in proofs {
+        // The recovery window pins the proof while a replay may still write objects of the
+        // collection. An expedited pass keeps every proof by giving it no age.
         let is_needed = evidence.reachable.contains(path);
         if !left.contains(&path.name().collection()) && !is_needed && age > grace {
             plan.condemn_or_delete(path, condemned, now, grace);
@@ -128,6 +139,8 @@ impl Plan {
         grace: Duration,
     ) {
         match condemned.get(path) {
+            // A reader may still use an object that has just become unreachable, however old the
+            // object is.
             Some(since) if now.saturating_sub(*since) >= grace => self.delete.push(path.clone()),
             since => {
                 let since = since.copied().unwrap_or(now);
@@ -142,6 +155,8 @@ impl Plan {
 fn suspect_shards(objects: &[AgedObject], evidence: &Evidence) -> HashSet<ShardId> {
     let mut suspect = HashSet::new();
     for seen in objects {
+        // A dropped collection has no commits worth saving, and would never be deleted if it were
+        // suspect.
         if let ObjectName::Manifest { shard, version, .. } = seen.path.name()
             && let Some(newest) = evidence.shards.get(&shard)
             && version.0 > newest.0.saturating_add(1)
@@ -163,6 +178,8 @@ fn spared_ancestors(
 ) -> HashSet<ShardId> {
     let mut spared = HashSet::new();
     for seen in objects {
+        // A dropped branch has no pointer either, but needs nothing. It would keep its ancestor's
+        // files for as long as its note exists.
         if let ObjectName::Ancestor { shard, ancestor } = seen.path.name()
             && !evidence.dropped.contains(&shard.collection)
             && (!evidence.shards.contains_key(&shard) || suspect.contains(&shard))

@@ -198,6 +198,8 @@ impl Collector {
 
     /// Notes the objects that pins and the window have released since the last pass.
     async fn begin_pass(&mut self) -> Result<(), LoadError> {
+        // An expedited pass deletes released objects at any age, so those that the window still
+        // names do not count.
         let is_released = |path: &ObjectPath| self.window.of(path) != Need::Named;
         let unpinned = self.pins.begin_pass();
         self.released
@@ -206,6 +208,8 @@ impl Collector {
         let mut reads = self.manifests.read_each(self.expired.clone());
         while let Some((_, _, read)) = reads.next().await {
             let manifest = match read {
+                // The files of a damaged manifest just wait for the grace time. An error here would
+                // fail every later pass too.
                 Err(error) if error.code() == Code::Corrupt => continue,
                 read => read?,
             };
@@ -223,6 +227,8 @@ impl Collector {
         listed: &[AgedObject],
         delete: &mut Vec<ObjectPath>,
     ) -> Result<u64, LoadError> {
+        // Superseded pointers do not lead to the files of the server that now uses this store, so
+        // those look unreachable.
         if !delete.is_empty() && self.manifests.are_superseded().await? {
             tracing::error!(
                 "`holdfast bootstrap` has replaced the metadata of this object store, so these are out of date: nothing is deleted by them"

@@ -19,6 +19,7 @@ use crate::{
 };
 
 mod branches;
+mod decisions;
 mod scale;
 
 const GRACE: Duration = Duration::from_secs(100);

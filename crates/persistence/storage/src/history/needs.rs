@@ -128,13 +128,19 @@ impl Needs {
         let start = match (self.starts.get(&shard), self.firsts.of(shard.collection)) {
             (Some(Start::After(lsn)), _) => Some(*lsn),
             (Some(Start::AtManifest(path)), _) => self.manifests[path].covers,
-            // A shard that has no manifest in its first base is replayed from its first record.
+            // A shard that has no manifest in its first base is replayed from its first record. If
+            // that base could not be read, it is unknown whether the shard has one.
             (None, Some(first)) => self.has_base(shard.collection, first).then_some(Lsn(0)),
+            // No replay reads a shard that has neither a pointer nor a window.
             (None, None) => return Need::Unneeded,
         };
         match start {
+            // The record of an import comes after `written_after`, so a replay that begins there or
+            // earlier reads it. A manifest that covers a later position has the record already, and
+            // names the files that are still in use.
             Some(start) if start <= written_after => Need::Replayed,
             Some(_) => Need::Unneeded,
+            // Deleting the file could break a replay once its base or manifest is readable again.
             None => Need::Uncertain,
         }
     }
@@ -174,6 +180,8 @@ impl Needs {
         for object in manifest.objects() {
             self.add_object(object, last_base);
         }
+        // If this manifest becomes unreadable, only these notes keep the ancestors' files from
+        // being deleted.
         for ancestor in manifest.ancestors() {
             self.pin(&paths::ancestor(manifest.shard, ancestor));
         }
@@ -205,13 +213,20 @@ impl Needs {
         let mut unread = Vec::new();
         for (shard, object) in &base.manifests {
             let first = self.firsts.of(shard.collection);
+            // A base stays while any collection needs it. It must not keep the files of collections
+            // whose windows begin later, or that have none.
             if first.is_none_or(|first| entry.ts < first) {
                 continue;
             }
+            // The earliest replay begins at the first base. A later start would let imports go that
+            // it reads. Of two bases with this timestamp, a replay uses the one that was added
+            // first.
             if first == Some(entry.ts) {
                 let start = Start::AtManifest(object.path.clone());
                 self.starts.entry(*shard).or_insert(start);
             }
+            // An idle shard has the same manifest in many bases. It is read once, and counts for
+            // the newest of them.
             if !self.manifests.contains_key(&object.path) {
                 let manifest = BaseManifest {
                     object: object.clone(),
@@ -228,6 +243,7 @@ impl Needs {
 
     fn add_object(&mut self, object: &ObjectInfo, last_base: Option<Timestamp>) {
         let fingerprint = Fingerprint::of(&object.path);
+        // Many manifests name the same file, whose size must count once.
         if self.named.insert(fingerprint) {
             self.sizes
                 .extend(last_base.map(|ts| (fingerprint, object.size, ts)));

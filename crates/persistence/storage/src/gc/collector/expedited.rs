@@ -64,6 +64,8 @@ impl Collector {
             .list(now, &marks, Scope::AllAnd(&replaced))
             .await?
             .objects;
+        // A collection that was dropped after the window's bases were read may be in a base that
+        // this pass does not know. Without its proof, the pass leaves it alone.
         objects.retain(|object| match object.path.name() {
             ObjectName::Dropped { collection } => dropped.contains(&collection),
             _ => true,
@@ -77,16 +79,11 @@ impl Collector {
             if is_replaced && evidence.reachable.contains(&object.path) {
                 waiting += object.size;
             }
-            let is_dropped = evidence.dropped.contains(&name.collection());
-            object.age = match name {
-                // These are small, and later passes rely on them.
-                ObjectName::Dropped { .. } | ObjectName::Ancestor { .. } => Duration::ZERO,
-                ObjectName::Manifest { .. } if !is_dropped => Duration::ZERO,
-                _ if is_dropped || is_replaced || self.released.contains(&object.path) => {
-                    Duration::MAX
-                }
-                _ => object.age,
+            let known = Known {
+                is_dropped: evidence.dropped.contains(&name.collection()),
+                is_past_commit: is_replaced || self.released.contains(&object.path),
             };
+            object.age = expedited_age(name, object.age, known);
         }
         let found = plan(
             &objects,
@@ -112,6 +109,7 @@ impl Collector {
             live.extend(newest);
             replaced.extend(earlier);
         }
+        // A file that one shard has replaced may still be in the newest manifest of a branch.
         replaced.retain(|path| !live.contains(&Fingerprint::of(path)));
         Ok(replaced)
     }
@@ -143,5 +141,75 @@ impl Collector {
             next = manifest.previous.as_ref().map(|it| it.object.clone());
         }
         Ok((live, replaced))
+    }
+}
+
+/// What an expedited pass knows about an object.
+#[derive(Clone, Copy)]
+struct Known {
+    /// The object's collection was dropped.
+    is_dropped: bool,
+    /// A manifest has replaced the object, or a pin or the window has released it.
+    is_past_commit: bool,
+}
+
+/// The age that an expedited pass reports to [`plan`]: zero keeps an object, and the maximum lets it
+/// go as soon as it is unreachable.
+fn expedited_age(name: ObjectName, age: Duration, known: Known) -> Duration {
+    match name {
+        // Proofs and notes are small, and later passes rely on them.
+        ObjectName::Dropped { .. } | ObjectName::Ancestor { .. } => Duration::ZERO,
+        // The earlier manifests of a live shard tell later passes which files were replaced.
+        ObjectName::Manifest { .. } if !known.is_dropped => Duration::ZERO,
+        // No commit will name these objects, so the grace time has nothing to protect.
+        _ if known.is_dropped || known.is_past_commit => Duration::MAX,
+        // Any other object may be an upload whose commit is still to come.
+        _ => age,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_types::{Epoch, FileRole, ManifestVersion, SegmentId};
+
+    use super::*;
+    use crate::{manifest::sample::SHARD, paths};
+
+    #[test]
+    fn only_objects_that_no_commit_will_name_skip_the_grace_time() {
+        let file = paths::segment_file(SHARD, SegmentId(1), Epoch(1), 0, FileRole::Keys);
+        let manifest = paths::manifest(SHARD, ManifestVersion(1), Epoch(1), 0);
+        let proof = paths::dropped(SHARD.collection);
+        let note = paths::ancestor(SHARD, CollectionId(6));
+        let nothing = Known {
+            is_dropped: false,
+            is_past_commit: false,
+        };
+        let dropped = Known {
+            is_dropped: true,
+            ..nothing
+        };
+        let replaced = Known {
+            is_past_commit: true,
+            ..nothing
+        };
+        let age = Duration::from_secs(5);
+        let rows = [
+            ("an upload", &file, nothing, age),
+            ("a replaced file", &file, replaced, Duration::MAX),
+            ("a dropped file", &file, dropped, Duration::MAX),
+            (
+                "a live shard's manifest",
+                &manifest,
+                replaced,
+                Duration::ZERO,
+            ),
+            ("a dropped manifest", &manifest, dropped, Duration::MAX),
+            ("a proof", &proof, dropped, Duration::ZERO),
+            ("a note", &note, dropped, Duration::ZERO),
+        ];
+        for (name, path, known, expected) in rows {
+            assert_eq!(expedited_age(path.name(), age, known), expected, "{name}");
+        }
     }
 }

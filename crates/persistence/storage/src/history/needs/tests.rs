@@ -141,3 +141,63 @@ fn a_branch_needs_the_files_of_its_ancestor_and_the_note_about_it() {
     assert_eq!(needs.of(&import(branch.shard, 10)), Replayed);
     assert_eq!(needs.of(&import(SHARD, 10)), Unneeded);
 }
+
+#[test]
+fn a_collection_begins_at_its_own_first_base_or_else_at_the_common_one() {
+    let all = Kind::Base(None);
+    let own = Kind::Base(Some(SHARD.collection));
+    let foreign = Kind::Base(Some(CollectionId(8)));
+    let unflushed = || import(ShardId { index: 0, ..SHARD }, 0);
+    // The case, the collection's own first base, the kinds and versions of the bases at timestamp 2,
+    // an object, and its need. Other collections begin at timestamp 2.
+    let rows = [
+        (
+            "the common first base",
+            None,
+            vec![(all, 2)],
+            file(2),
+            Named,
+        ),
+        (
+            "a later one of its own",
+            Some(3),
+            vec![(all, 2)],
+            file(2),
+            Unneeded,
+        ),
+        (
+            "a base of this collection",
+            None,
+            vec![(own, 2)],
+            unflushed(),
+            Replayed,
+        ),
+        (
+            "a base of another collection",
+            None,
+            vec![(foreign, 2)],
+            unflushed(),
+            Uncertain,
+        ),
+        (
+            "the preferred of two bases",
+            None,
+            vec![(own, 2), (all, 3)],
+            import(SHARD, 20),
+            Replayed,
+        ),
+    ];
+    for (name, first, bases, path, expected) in rows {
+        let mut firsts = FirstBases::of_all(Timestamp(2));
+        if let Some(first) = first {
+            firsts.own.insert(SHARD.collection, Timestamp(first));
+        }
+        let mut needs = Needs::new(firsts);
+        for (kind, version) in bases {
+            for (_, object) in needs.add_base(Entry { kind, ..entry(2) }, &base(version)) {
+                needs.add_manifest(&object.path, &manifest(version));
+            }
+        }
+        assert_eq!(needs.of(&path), expected, "{name}");
+    }
+}
