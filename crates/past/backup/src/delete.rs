@@ -76,6 +76,8 @@ impl Location {
         progress.enter("deleting");
         let mut folders = Vec::new();
         for (_, folder) in self.folders(Some(name)).await? {
+            // The marker of a deleted backup counts too, or a deletion that ended early could not
+            // be resumed.
             for file in [document(&folder), begun(&folder), deleted(&folder)] {
                 if self.exists(&file).await? {
                     folders.push(folder);
@@ -89,6 +91,7 @@ impl Location {
         }
         for folder in &folders {
             self.note_deleted(folder).await?;
+            // The second copy goes first, or the backup would be repaired from it.
             if self.is_own() {
                 self.remove(&copy(folder)).await?;
             }
@@ -99,6 +102,8 @@ impl Location {
             }
         }
         let done = self.delete_unused(progress).await?;
+        // While objects are left, the markers stay, so that the same command finds the backup
+        // again.
         if done.left.is_none() {
             let notes = folders.iter().map(|folder| deleted(folder));
             self.remove_all(notes.collect()).await?;
@@ -113,6 +118,7 @@ impl Location {
     /// The location is unreachable, or refuses deletes.
     pub async fn abandon(&self, name: &str) -> Result<(), Failure> {
         for found in self.find(Some(name)).await? {
+            // A complete backup of this name must stay, whichever attempt has failed.
             if !found.is_complete {
                 self.remove(&begun(&found.folder)).await?;
                 self.note_deleted(&found.folder).await?;
@@ -161,10 +167,13 @@ impl Location {
         progress: &Progress,
     ) -> Result<Round, Failure> {
         let found = self.find(None).await?;
+        // An unfinished backup has no document yet, so any object may be one that it relies on.
         if let Some(other) = found.iter().find(|found| !found.is_complete) {
             return Ok(Round::GaveWay(other.name.clone()));
         }
         for found in &found {
+            // A backup that can't be read ends the deletion: skipping it would delete the objects
+            // that only it needs.
             let marking = async {
                 self.mark_needed(&self.read_found(found).await?, needed)
                     .await
@@ -187,6 +196,8 @@ _ => failure })?;
         }
         let mut looked = Instant::now();
         for batch in unused.chunks(BATCH) {
+            // A backup that has begun meanwhile is waiting for this deletion, and fails after
+            // `WAIT_MAX`.
             if looked.elapsed() > GIVE_WAY_EVERY {
                 looked = Instant::now();
                 let mut found = self.find(None).await?.into_iter();
@@ -194,6 +205,8 @@ _ => failure })?;
                     return Ok(Round::GaveWay(other.name));
                 }
             }
+            // Once the announcement has expired, a new backup may ignore it and rely on objects that
+            // this round is about to delete.
             if Instant::now() > until {
                 return Ok(Round::Over);
             }
@@ -224,11 +237,15 @@ _ => failure })?;
     ) -> Result<(), Failure> {
         let mut unread = Vec::new();
         for (content, shard) in backup.manifests() {
+            // Backups share manifests, and each round marks all backups. Without this check, a
+            // round might spend all its time on reading them again.
             if needed.manifests.insert(content.blake3) {
                 needed.objects.insert(content.blake3);
                 unread.push(self.manifest(content, shard));
             }
         }
+        // A backup in the server's own store has only its manifests at this location. Its files are
+        // kept by the pins of `OwnBackups`.
         if self.kept_in.is_some() {
             return Ok(());
         }

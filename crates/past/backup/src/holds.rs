@@ -66,10 +66,7 @@ impl Location {
     /// The location is unreachable.
     pub async fn is_held(&self, backup: &str, now_ms: u64) -> Result<bool, Failure> {
         let holds = self.holds(backup).await?;
-        Ok(holds
-            .iter()
-            .filter(|hold| hold.size == 0)
-            .any(|hold| hold.last_modified.timestamp_millis() + LIFETIME_MS > now_ms.cast_signed()))
+        Ok(holds.iter().any(|hold| is_in_force(hold, now_ms)))
     }
 
     /// The holds on the backup in a folder, whether they have expired or not.
@@ -84,5 +81,41 @@ impl Location {
                 .is_some_and(|name| name.starts_with(HOLD))
         });
         Ok(files)
+    }
+}
+
+/// Whether the file of a hold still keeps its backup from expiring.
+fn is_in_force(hold: &ObjectMeta, now_ms: u64) -> bool {
+    // A holder that may not delete its file releases the hold by writing into it.
+    let is_released = hold.size != 0;
+    // The hold of a dead process would otherwise keep the backup forever.
+    let is_recent = hold.last_modified.timestamp_millis() + LIFETIME_MS > now_ms.cast_signed();
+    !is_released && is_recent
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hold_counts_until_it_is_released_or_expires() {
+        let lifetime = LIFETIME_MS.cast_unsigned();
+        // The case, the size of the file, its age in milliseconds, and whether it holds.
+        let rows = [
+            ("just renewed", 0, 0, true),
+            ("about to expire", 0, lifetime - 1, true),
+            ("expired", 0, lifetime, false),
+            ("released", 8, 0, false),
+        ];
+        for (name, size, age_ms, expected) in rows {
+            let hold = ObjectMeta {
+                location: Path::from("hold"),
+                last_modified: std::time::UNIX_EPOCH.into(),
+                size,
+                e_tag: None,
+                version: None,
+            };
+            assert_eq!(is_in_force(&hold, age_ms), expected, "{name}");
+        }
     }
 }

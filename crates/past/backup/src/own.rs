@@ -223,6 +223,8 @@ impl OwnBackups {
         let is_ours = |folder: &str| making.iter().any(|(ours, _)| ours == folder);
         let folders = self.location.folders(None).await?;
         let found = self.location.find_in(folders.clone()).await?;
+        // The objects of this process's own attempts are pinned. Those of any other attempt are
+        // not, so it must not complete after they were collected.
         for (name, folder) in folders.iter().filter(|(_, folder)| !is_ours(folder)) {
             match found.iter().find(|found| found.folder == *folder) {
                 Some(found) if found.is_complete => {}
@@ -254,6 +256,8 @@ impl OwnBackups {
     async fn read(&self, found: &FoundBackup) -> Result<Option<Backup>, Failure> {
         match self.location.read_found(found).await {
             Ok(backup) => Ok(Some(backup)),
+            // A backup that still exists but can't be read is an error: skipping it would let its
+            // objects be collected.
             Err(_) if !self.location.exists(&begun(&found.folder)).await? => Ok(None),
             Err(failure) => Err(failure),
         }
