@@ -10,7 +10,7 @@ use holdfast_types::{ChannelId, LogSegment};
 use holdfast_wal_protocol::{
     maintenance::{LocalCopy, droppable, is_orphaned_upload},
     messages::{Answer, Ask, Request},
-    meta::SegmentState,
+    meta::{LogView, ManifestRef, SegmentState},
 };
 
 use crate::{
@@ -76,6 +76,8 @@ impl Maintenance {
             if memory.stored.contains_key(&(log, segment)) {
                 continue;
             }
+            // The copy on this disk may be the last readable one, so it counts as uploaded only
+            // once this node has opened the upload.
             match objects.open_segment(log, manifest).await {
                 Ok(stored) => {
                     let here = LocalCopy {
@@ -152,6 +154,8 @@ impl Maintenance {
             return;
         };
         let Listed { folders, lists } = &mut listed;
+        // A log whose metadata is missing or damaged has no view. Nothing shows which of its
+        // uploads are in use, so all stay.
         folders.retain(|folder, _| {
             let view = state.logs.get(&folder.log);
             view.is_some_and(|view| is_orphaned_upload(view, folder.segment, &folder.path))
@@ -163,22 +167,23 @@ impl Maintenance {
             memory.garbage.insert(folder.clone(), since);
         }
         // Keep only the lists that can be deleted: those that are not current, and can no longer
-        // become current. The current list must be known for that.
+        // become current. A list that may follow the current one may be about to be recorded.
         lists.retain(|name, list| {
             let view = state.logs.get(&list.log);
-            let known = view.is_some_and(|view| view.list_ref.is_none());
             let current = memory.lists.get(&list.log).map(|(manifest, _)| manifest);
-            let counts = current.is_some_and(|current| *current.key == **name);
-            known && !counts && !list.may_follow(current)
+            is_certainly_not_current(name, view, current) && !list.may_follow(current)
         });
         let before = std::mem::take(&mut memory.garbage_lists);
         for name in lists.keys() {
             let since = before.get(name).copied().unwrap_or(now);
             memory.garbage_lists.insert(name.clone(), since);
         }
+        // One node deletes for the whole cluster. The others only keep the times above, so they
+        // need not wait again when they become the first.
         if !state.is_first(self.storage) {
             return;
         }
+        // A reader with older metadata may still use an object that has just become unreachable.
         let grace = self.options.garbage_grace;
         for (name, ListName { log, .. }) in listed.lists {
             if now.saturating_sub(memory.garbage_lists[&name]) < grace {
@@ -208,6 +213,61 @@ impl Maintenance {
                 %log, %segment, folder = folder.path,
                 "deleted unused objects of a log segment"
             );
+        }
+    }
+}
+
+/// Whether the metadata of a log is known not to refer to the list with this name. `current` is the
+/// list that this node has read last.
+fn is_certainly_not_current(
+    name: &str,
+    view: Option<&LogView>,
+    current: Option<&ManifestRef>,
+) -> bool {
+    // A view keeps its reference only if the list could not be read. `current` is then missing or
+    // outdated, and the list in use would look like garbage.
+    let is_known = view.is_some_and(|view| view.list_ref.is_none());
+    // The current list is the only record of the log's old segments.
+    let is_current = current.is_some_and(|current| *current.key == *name);
+    is_known && !is_current
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_types::Lsn;
+    use holdfast_wal_protocol::meta::SegmentListRef;
+
+    use super::*;
+
+    #[test]
+    fn a_list_stays_while_it_may_be_the_current_one() {
+        let list = |key: &str| ManifestRef {
+            key: key.into(),
+            bytes: 1,
+            checksum: 1,
+        };
+        let this = list("this");
+        let other = list("other");
+        let read = LogView::default();
+        let unread = LogView {
+            list_ref: Some(SegmentListRef {
+                through: LogSegment(1),
+                end: Lsn(10),
+                manifest: list("this"),
+            }),
+            ..LogView::default()
+        };
+        // The case, the log's view, the list that was read last, and whether "this" is not current.
+        let rows = [
+            ("current", Some(&read), Some(&this), false),
+            ("replaced", Some(&read), Some(&other), true),
+            ("the log has no list", Some(&read), None, true),
+            ("the list is unreadable", Some(&unread), Some(&other), false),
+            ("the log is unknown", None, None, false),
+        ];
+        for (name, view, current, expected) in rows {
+            let found = is_certainly_not_current("this", view, current);
+            assert_eq!(found, expected, "{name}");
         }
     }
 }
