@@ -44,6 +44,7 @@ pub fn droppable(
     let mut through = BTreeMap::new();
     let mut kept: BTreeMap<ChannelId, Vec<(LogSegment, LocalCopy)>> = BTreeMap::new();
     for (log, segments) in held {
+        // Without its metadata, every segment of a log would look trimmed.
         let Some(view) = logs.get(log) else { continue };
         let Some(head) = &view.head else { continue };
         let unsettled = view.segments.iter().find(|(_, d)| !d.is_settled());
@@ -52,20 +53,25 @@ pub fn droppable(
         let bound = unsettled.map_or(head.segment, |(s, _)| (*s).min(head.segment));
         for segment in segments.iter().filter(|s| **s < bound) {
             let stored = stored.get(&(*log, *segment));
-            let goes = match (view.segments.get(segment), stored) {
+            let may_go = match (view.segments.get(segment), stored) {
+                // A segment without a descriptor was trimmed, unless the descriptor is in a list
+                // that could not be read.
                 (None, _) => view.list_ref.as_ref().is_none_or(|f| *segment > f.through),
+                // Below `bound`, a sealed segment is empty. An uploaded one stays until this node
+                // has opened the upload.
                 (Some(d), None) => matches!(d.state, SegmentState::Sealed { .. }),
                 (Some(_), Some(stored)) => now.saturating_sub(stored.since) >= rule.age,
             };
             let rest = kept.entry(*log).or_default();
             match stored {
-                _ if goes && rest.is_empty() => {
+                // Only a prefix can be deleted, so a segment that stays keeps all later ones.
+                _ if may_go && rest.is_empty() => {
                     through.insert(*log, *segment);
                 }
                 Some(stored) => rest.push((*segment, *stored)),
                 // The segment's size is not known yet, or it is deleted together with the segments
                 // before it.
-                None if goes => {}
+                None if may_go => {}
                 None => break,
             }
         }
@@ -100,11 +106,14 @@ pub fn droppable(
 pub fn is_orphaned_upload(view: &LogView, segment: LogSegment, folder: &str) -> bool {
     let Some(head) = &view.head else { return false };
     match view.segments.get(&segment).map(|d| &d.state) {
+        // The upload may be running, and would be recorded after its objects were deleted.
         Some(SegmentState::Open | SegmentState::Sealed { .. }) => {
             !rules::kept(Rule::UploadsAreNotGarbage)
         }
         Some(SegmentState::Tiered { manifest, .. }) => !manifest.key.starts_with(folder),
         None => {
+            // A segment without a descriptor was trimmed, unless it is yet to begin, or its
+            // descriptor is in a list that could not be read.
             segment < head.segment && view.list_ref.as_ref().is_none_or(|f| segment > f.through)
         }
     }

@@ -4,7 +4,7 @@ use holdfast_types::Lsn;
 
 use super::*;
 use crate::{
-    meta::ManifestRef,
+    meta::{ManifestRef, SegmentListRef},
     testing::{head, segment, three_copies},
 };
 
@@ -124,4 +124,55 @@ fn objects_are_garbage_once_no_transaction_can_name_them() {
         LogSegment(1),
         mine
     ));
+}
+
+#[test]
+fn a_segment_without_a_descriptor_goes_only_if_it_was_trimmed() {
+    // The case, the last segment in a list that could not be read, a segment, and whether its copy
+    // and its upload go. The head is at segment 4.
+    let rows = [
+        ("trimmed", None, 1, true),
+        ("in the list", Some(1), 1, false),
+        ("after the list", Some(1), 2, true),
+        ("yet to begin", None, 4, false),
+    ];
+    let rule = LocalRetention {
+        bytes: 0,
+        age: Duration::ZERO,
+    };
+    for (name, listed, number, expected) in rows {
+        let list_ref = listed.map(|through| SegmentListRef {
+            through: LogSegment(through),
+            end: Lsn(10),
+            manifest: ManifestRef {
+                key: "x/wal/1/lists/a".into(),
+                bytes: 1,
+                checksum: 1,
+            },
+        });
+        let view = LogView {
+            head: Some(head(4)),
+            list_ref,
+            ..LogView::default()
+        };
+        let segment = LogSegment(number);
+        let is_orphaned = is_orphaned_upload(&view, segment, "x/wal/1/1/a/");
+        assert_eq!(is_orphaned, expected, "{name}: the upload");
+        let logs = BTreeMap::from([(LOG, view)]);
+        let held = BTreeMap::from([(LOG, vec![segment])]);
+        let dropped = droppable(&logs, &held, &BTreeMap::new(), rule, Duration::ZERO);
+        assert_eq!(dropped.contains_key(&LOG), expected, "{name}: the copy");
+    }
+}
+
+#[test]
+fn a_copy_stays_until_this_node_has_opened_the_upload() {
+    let logs = BTreeMap::from([(LOG, view("t"))]);
+    let held = BTreeMap::from([(LOG, vec![LogSegment(1)])]);
+    let rule = LocalRetention {
+        bytes: 0,
+        age: Duration::ZERO,
+    };
+    let dropped = droppable(&logs, &held, &BTreeMap::new(), rule, Duration::ZERO);
+    assert!(dropped.is_empty());
 }
