@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, process::Command};
 
 /// The packages that `cargo tree` prints with these arguments, each with its features. The two
-/// packages of this folder are left out.
+/// packages of `crates/testing/features` are left out.
 #[expect(clippy::disallowed_methods, reason = "a test with real programs")]
 fn packages(arguments: &str) -> BTreeSet<String> {
     let output = Command::new(env!("CARGO"))
@@ -15,7 +15,7 @@ fn packages(arguments: &str) -> BTreeSet<String> {
     assert!(output.status.success(), "{output:?}");
     let packages: BTreeSet<String> = String::from_utf8_lossy(&output.stdout)
         .lines()
-        .filter(|line| !line.is_empty() && !line.contains(env!("CARGO_MANIFEST_DIR")))
+        .filter(|line| !line.is_empty() && !line.contains("crates/testing/features"))
         .map(|line| line.trim_end_matches(" (*)").to_owned())
         .collect();
     assert!(packages.len() > 10, "{output:?}");
