@@ -39,6 +39,7 @@ from pymilvus.grpc_gen import common_pb2, milvus_pb2, milvus_pb2_grpc
 PROJECT = Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(PROJECT / "tests/e2e/support"))
 
+from build_kind import require_release_build  # noqa: E402
 from certificates import write_certificates  # noqa: E402 - found by the line above
 from channel import open_channel  # noqa: E402
 from cluster import Cluster  # noqa: E402
@@ -268,6 +269,7 @@ def main() -> None:
     of_change.add_argument("--users", type=int, default=0, help="further users")
     of_change.set_defaults(run=changes)
     options = parser.parse_args()
+    require_release_build(options.bin)
     print(f"{platform.machine()}, {os.cpu_count()} cores, load {os.getloadavg()[0]:.1f} before")
     with tempfile.TemporaryDirectory(prefix="access-", dir=options.scratch) as folder, binary(options.bin.resolve()):
         options.run(options, Path(folder))

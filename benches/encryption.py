@@ -27,6 +27,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests/e2e/support"
 
 import access
 import inserts
+from build_kind import require_release_build
 from markers import key_file
 from s3 import S3, S3Proxy
 from server import Server
@@ -102,6 +103,7 @@ def main() -> None:
     parser.add_argument("--rows", type=int, default=20_000, help="rows that are searched, a multiple of 1,000")
     parser.add_argument("--dim", type=int, default=384, help="dimensions of the vectors")
     options = parser.parse_args()
+    require_release_build(options.bin)
     with contextlib.ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="encryption-")))
         stack.enter_context(inserts.binary(options.bin.absolute()))

@@ -35,6 +35,7 @@ from tokenizers import Tokenizer
 PROJECT = Path(__file__).resolve().parents[1]
 sys.path.append(str(PROJECT / "tests/e2e/support"))
 
+from build_kind import require_release_build  # noqa: E402
 from server import Server  # noqa: E402 - found by the line above
 
 COLLECTION = "judged"
@@ -186,6 +187,7 @@ def run(uri: str, judged_set: judged.JudgedSet, part: str, ranker: BaseRanker) -
 @contextlib.contextmanager
 def started(binary: Path) -> Iterator[str]:
     """Runs a server, and gives its address."""
+    require_release_build(binary)
     os.environ["HOLDFAST_BIN"] = str(binary)
     with tempfile.TemporaryDirectory(prefix="hybrid-") as folder:
         server = Server(Path(folder) / "data", Path(folder) / "log").start()

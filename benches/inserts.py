@@ -33,6 +33,7 @@ from pymilvus.grpc_gen import milvus_pb2, schema_pb2
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests/e2e/support"))
 
+from build_kind import require_release_build
 from cluster import Cluster
 from server import Server, cpu_seconds
 
@@ -242,6 +243,7 @@ def named(text: str) -> tuple[str, Path]:
     name, _, path = text.partition("=")
     if not name or not Path(path).is_file():
         raise argparse.ArgumentTypeError(f"{text} is not NAME=PATH of a binary")
+    require_release_build(Path(path))
     return name, Path(path).resolve()
 
 

@@ -21,7 +21,8 @@ from tokenizers import Tokenizer
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests/e2e/support"))
 
-from server import PROJECT, Server
+from build_kind import require_release_build
+from server import PROJECT, Server, find_binary
 
 Vectors = npt.NDArray[np.float32]
 AWKWARD = ["Größe und Café", "向量数据库", "zero\u200bwidth\x07 [SEP] 🙂", " ", "word " * 2000]
@@ -78,6 +79,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--texts", type=int, default=300)
     texts = texts_of_manual(parser.parse_args().texts)
+    require_release_build(find_binary())
     with tempfile.TemporaryDirectory() as folder:
         server = Server(Path(folder, "data"), Path(folder, "log")).start()
         try:

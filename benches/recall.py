@@ -27,6 +27,7 @@ from pymilvus.client.prepare import Prepare
 sys.path.append(str(Path(__file__).resolve().parents[1] / "tests/e2e/support"))
 
 import bulk
+from build_kind import require_release_build
 from server import Server
 
 COLLECTION = "recall"
@@ -143,6 +144,7 @@ def main() -> int:
     parser.add_argument("--limit", type=int, default=10)
     parser.add_argument("--batch", type=int, default=100, help="queries in a call")
     options = parser.parse_args()
+    require_release_build(options.bin)
     os.environ["HOLDFAST_BIN"] = str(options.bin.resolve())
     print("| rows | queries | no parameters |", *(f"target {target}: recall, ms, cost |" for target in TARGETS))
     print("|---|---|---:|" + "---:|" * len(TARGETS))

@@ -45,6 +45,7 @@ sys.path[:0] = [str(HERE / "ann"), str(HERE.parent / "tests/e2e/support")]
 import bulk  # noqa: E402 - found by the line above
 import sets  # noqa: E402
 from backups import Operator, moment  # noqa: E402
+from build_kind import require_release_build  # noqa: E402
 
 # That of the tests, which mypy takes for this file.
 from recovery import NO_ARCHIVE, wait_for_archive  # type: ignore[attr-defined]  # noqa: E402
@@ -387,6 +388,7 @@ def main() -> int:
     options = parser.parse_args()
     if unknown := set(options.parts) - set(PARTS):
         parser.error(f"there is no part {min(unknown)}: choose from {', '.join(PARTS)}")
+    require_release_build(options.bin)
     os.environ["HOLDFAST_BIN"] = str(options.bin.resolve())
     is_good = True
     for run, is_wanted in ((backups, "backups" in options.parts), (figures, set(options.parts) != {"backups"})):

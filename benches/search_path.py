@@ -32,6 +32,7 @@ from pymilvus import DataType, MilvusClient
 sys.path += [str(Path(__file__).resolve().parents[1] / folder) for folder in ("tests/e2e/support", "benches/ann")]
 
 import sets
+from build_kind import require_release_build
 from server import Server, wait_until
 
 KEPT = Path(__file__).with_suffix(".json")
@@ -184,6 +185,7 @@ def main() -> int:
     parser.add_argument("--save", action="store_true", help=f"write the instructions to {KEPT.name}")
     parser.add_argument("--profiles", type=Path, metavar="FOLDER", help="keep the profiles, for callgrind_annotate")
     options = parser.parse_args()
+    require_release_build(options.bin)
     if not shutil.which("valgrind"):
         parser.error("this needs Valgrind")
     with tempfile.TemporaryDirectory(prefix="search-path-") as work:

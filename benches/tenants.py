@@ -29,6 +29,7 @@ from pymilvus.grpc_gen import milvus_pb2
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests/e2e/support"))
 
+from build_kind import require_release_build
 from server import Server
 from servers.http2 import Connection, message
 
@@ -135,6 +136,7 @@ def main() -> int:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=4, help="of each measurement")
     args = parser.parse_args()
+    require_release_build(args.bin)
     os.environ["HOLDFAST_BIN"] = str(args.bin.resolve())
     with tempfile.TemporaryDirectory() as folder:
         server = Server(Path(folder) / "data", Path(folder) / "log").start()

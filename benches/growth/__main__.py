@@ -25,7 +25,9 @@ os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
 
 import plot  # noqa: E402 - needs the lines above
 import tables  # noqa: E402
+from build_kind import require_release_build  # noqa: E402
 from parts import PARTS, PROBES  # noqa: E402
+from server import find_binary  # noqa: E402
 
 
 def positive(text: str) -> int:
@@ -88,6 +90,7 @@ def main() -> None:
     options = parse()
     if options.bin:
         os.environ["HOLDFAST_BIN"] = str(options.bin.resolve())
+    require_release_build(find_binary())
     # The servers must end with this program when it is terminated.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     options.out.mkdir(parents=True, exist_ok=True)

@@ -22,6 +22,10 @@ import tempfile
 import time
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/e2e/support"))
+
+from build_kind import require_release_build
+from server import find_binary
 from setup import CASES, Setup
 
 # Each of these files registers its cases. They run in this order.
@@ -102,6 +106,8 @@ def main() -> int:
         parser.error(f"no such case: {', '.join(sorted(unknown))}; --list shows all")
     if options.bin:
         os.environ["HOLDFAST_BIN"] = str(options.bin.resolve())
+    if not options.memory:
+        require_release_build(find_binary())
     # So that the servers end with this program when it is terminated.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     print(f"{os.cpu_count()} cores, load {os.getloadavg()[0]:.1f} before")

@@ -18,6 +18,7 @@ PROJECT = Path(__file__).resolve().parents[2]
 sys.path += [str(PROJECT / folder) for folder in ("tests/e2e/support", "benches/ann", "benches/servers")]
 
 import sets  # noqa: E402 - found by the line above
+from build_kind import require_release_build  # noqa: E402
 from cases import CASES, Bench  # noqa: E402
 from summary import plot, print_ratios  # noqa: E402
 
@@ -44,6 +45,8 @@ def main() -> None:
         parser.error("numbers of nodes, rows, clients and seconds must be positive")
     if options.quota and options.quota < 0.05:
         parser.error("--quota is 0, or at least 0.05")
+    for binary in filter(None, (options.bin, options.baseline)):
+        require_release_build(binary)
     options.cases = options.cases or list(CASES)
     options.nodes, options.workers = sorted(set(options.nodes)), sorted(set(options.workers))
     # So that processes and cgroups are removed.

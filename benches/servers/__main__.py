@@ -27,8 +27,11 @@ import signal
 import sys
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/e2e/support"))
+
 import install
 import network
+from build_kind import require_release_build
 
 LIBRARIES = ("qdrant", "zvec", "faiss", "numpy")
 PEERS = ("redis", "milvus", "pgvector", *LIBRARIES)
@@ -47,6 +50,7 @@ def binary(text: str) -> tuple[str, Path]:
         raise argparse.ArgumentTypeError(f"{path} is not a file")
     if not re.fullmatch(r"[\w-]*", name) or name in PEERS:
         raise argparse.ArgumentTypeError(f"{name}: a name has letters, digits and dashes, and is not that of a peer")
+    require_release_build(Path(path))
     return name or "holdfast", Path(path).resolve()
 
 
