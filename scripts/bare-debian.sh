@@ -65,3 +65,18 @@ share_network() {
         [ ! -e "$file" ] || cp "$file" "$root$file"
     done
 }
+
+# bare_debian_with_clone: fills $root with what the README asks for: Debian 12, rustup with its toolchain in /opt/rustup,
+# and a clone of the checked-out commit in /srv/holdfast.
+bare_debian_with_clone() {
+    local tool
+    bare_debian ca-certificates
+    share_network
+    mkdir -p "$root/opt/rustup/toolchains"
+    cp -a "$(rustc --print sysroot)" "$root/opt/rustup/toolchains/"
+    cp "$(command -v rustup)" "$root/usr/local/bin/"
+    for tool in cargo cargo-fmt clippy-driver rustc rustdoc rustfmt; do
+        ln -s rustup "$root/usr/local/bin/$tool"
+    done
+    git clone --quiet --no-hardlinks . "$root/srv/holdfast"
+}

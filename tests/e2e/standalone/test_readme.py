@@ -12,10 +12,13 @@ from server import PROJECT, find_binary, wait_until
 pytestmark = pytest.mark.process
 
 DISTANCE = re.compile(r"\d\.\d{8,}")
-# An optimised build takes half an hour, so this installs the binary under test.
+# This installs the binary under test. scripts/try-serve makes the real build, and downloads the model.
 CARGO = """#!/bin/sh
-[ "$1" = --version ] && exit
-[ "$*" = "install --locked --root $CARGO_HOME --path crates/holdfast" ] && ln -s "$BINARY" "$CARGO_HOME/bin/holdfast"
+case $* in
+    --version | tree*) echo holdfast ;;
+    "install --frozen --root $CARGO_HOME --path crates/holdfast "*) ln -s "$BINARY" "$CARGO_HOME/bin/holdfast" ;;
+    *) exit 1 ;;
+esac
 """
 
 
@@ -23,7 +26,7 @@ def test_the_blocks_of_the_readme_do_what_it_says(tmp_path, request):
     if subprocess.run(["unshare", "--net", "ip", "link"], capture_output=True, check=False).returncode != 0:
         pytest.skip("a network namespace needs root and iproute2")
     blocks = re.findall(r"```\w*\n(.*?)```", (PROJECT / "README.md").read_text(), re.DOTALL)
-    serve, tests, commands, program, shown = blocks
+    serve, _by_meaning, tests, commands, program, shown = blocks
     assert (PROJECT / ".ci/run").read_text().endswith(f'exec {tests.strip()} "$@"\n')
 
     for folder in ("scripts", "examples"):
