@@ -30,27 +30,22 @@ pub enum FormatLevel {
     V2 = 2,
     /// What release 0.4.0 reads.
     V3 = 3,
-    /// What this release adds.
+    /// What release 0.5.0 reads.
     V4 = 4,
+    /// What this release adds.
+    V5 = 5,
 }
 
 impl FormatLevel {
     /// The highest level that this release knows. New stores have it.
-    pub const NEWEST: Self = Self::V4;
+    pub const NEWEST: Self = Self::V5;
     /// The only other level that this release writes. A store below it is raised before any role starts.
-    pub const PREVIOUS: Self = Self::V3;
+    pub const PREVIOUS: Self = Self::V4;
 
     /// All levels that this release knows, the lowest first.
-    const ALL: [Self; 4] = [Self::V1, Self::V2, Self::V3, Self::V4];
+    const ALL: [Self; 5] = [Self::V1, Self::V2, Self::V3, Self::V4, Self::V5];
     /// The features that need the newest level, as `holdfast upgrade status` lists them.
-    pub const NEW_FEATURES: [&str; 6] = [
-        "collections with namespaces",
-        "shards that are divided by vector",
-        "the property collection.erase_after",
-        "a new timeline each time that a site is seeded",
-        "archive and history files that name their server",
-        "the scrub's report of a lost recovery window",
-    ];
+    pub const NEW_FEATURES: [&str; 1] = ["dropping a namespace with one log record"];
 
     /// The number that is stored and shown.
     #[must_use]

@@ -1,10 +1,13 @@
 //! From facts to a verdict, without I/O. docs/operations/verdict.md has the same rules.
 
+mod command;
+mod sites;
+
 use std::time::Duration;
 
 use holdfast_meta::{Schedule, ScheduleStatus};
 use holdfast_node_api::coordinator::{CopiesReport, InspectedBackup};
-use holdfast_region::{GroupStatus, Role, SiteStatus};
+use holdfast_region::{Role, SiteStatus};
 use holdfast_settings::Config;
 use humantime_serde::re::humantime::format_duration;
 
@@ -14,8 +17,8 @@ use super::{
     Verdict,
 };
 use crate::check::rules::{
-    BACKUP_DAYS_MAX, DAY_MS, KEY_REMEDY, LAG_SECONDS_MAX, TEST_RESTORE_DAYS_MAX, add_schedule,
-    is_in_own_bucket, runs_schedules, why_not_following,
+    BACKUP_DAYS_MAX, DAY_MS, LAG_SECONDS_MAX, TEST_RESTORE_DAYS_MAX, add_schedule,
+    is_in_own_bucket, runs_schedules,
 };
 
 /// The state of a site at one moment.
@@ -99,27 +102,6 @@ impl Assessment<'_> {
         })
     }
 
-    fn bootstrap_from(&mut self, kind: CopyKind, source: String, loss_ms: u64) {
-        let keys = if self.facts.is_encrypted {
-            " and the root keys outlive"
-        } else {
-            " outlives"
-        };
-        // Only the settings say where a named location is.
-        let is_named = !source.starts_with('/') && !source.contains("://");
-        let settings = if is_named { " --config FILE" } else { "" };
-        self.recoveries.push(Recovery {
-            kind,
-            loss_seconds: Duration::from_millis(loss_ms).as_secs_f64(),
-            command: format!(
-                "holdfast bootstrap --from {} --data-dir NEW_DIR{settings}",
-                quoted(&source)
-            ),
-            assumes: format!("{source}{keys} this site"),
-            source,
-        });
-    }
-
     fn check_store(&mut self) {
         let Facts { copies, config, .. } = self.facts;
         if let Some(first) = copies.damage.first() {
@@ -142,109 +124,6 @@ impl Assessment<'_> {
                 Unknown,
                 format!("no scrub has verified the whole store for {days} days"),
                 "holdfast store scrub --repair",
-            );
-        }
-    }
-
-    fn check_sites(&mut self) {
-        let here = &self.facts.site;
-        for site in std::iter::once(here).chain(&here.others) {
-            let name = if here.groups.is_empty() {
-                "this server"
-            } else {
-                &site.site
-            };
-            if let Some(problem) = site.key_problems.first() {
-                self.concern(
-                    Unsafe,
-                    format!("{name} can't unwrap the keyring of {problem}"),
-                    KEY_REMEDY,
-                );
-            }
-            if !site.problem.is_empty() {
-                self.concern(
-                    Unknown,
-                    format!("site {name} can't be checked: {}", site.problem),
-                    format!(
-                        "bring it back; if it is gone for good: holdfast region {}",
-                        if here.groups.iter().any(|it| it.primary == name) {
-                            "failover --assume-dead".to_owned()
-                        } else {
-                            format!("remove {}", quoted(name))
-                        }
-                    ),
-                );
-            }
-            for group in &site.groups {
-                self.check_group(name, group);
-            }
-        }
-        for other in here.others.iter().filter(|it| it.key_problems.is_empty()) {
-            let losses: Option<Vec<f64>> = here
-                .groups
-                .iter()
-                .map(|ours| loss_at(other, ours))
-                .collect();
-            let Some(losses) = losses else {
-                continue;
-            };
-            let action = if here.groups.iter().any(|it| it.role == Role::Primary) {
-                "failover --assume-dead".to_owned()
-            } else {
-                format!("remove {}", quoted(&here.site))
-            };
-            self.recoveries.push(Recovery {
-                kind: CopyKind::Site,
-                source: other.site.clone(),
-                loss_seconds: losses.into_iter().fold(0.0, f64::max),
-                command: format!(
-                    "holdfast region {action} --server {}",
-                    quoted(&other.address)
-                ),
-                assumes: format!("{} outlives this site", other.site),
-            });
-        }
-    }
-
-    fn check_group(&mut self, site: &str, group: &GroupStatus) {
-        if let Some(name) = group.incomplete.first() {
-            self.concern(
-                Unsafe,
-                format!("a failover has left {name} incomplete at {site}"),
-                "holdfast region salvage apply",
-            );
-        }
-        let problem = match group.role {
-            Role::Primary => Some(group.protection.problem.clone()).filter(|it| !it.is_empty()),
-            Role::Standby if group.phase == "seeding" => Some("it is being seeded".to_owned()),
-            Role::Standby | Role::Fenced => why_not_following(group),
-        };
-        if let Some(problem) = problem {
-            self.concern(
-                Unsafe,
-                format!("site {site}, group {}: {problem}", group.group),
-                "holdfast region status",
-            );
-        }
-    }
-
-    fn check_salvages(&mut self) {
-        let facts = self.facts;
-        for id in &facts.unapplied_salvages {
-            self.concern(
-                Unsafe,
-                format!("salvage {id} has acknowledged changes that the primary lacks"),
-                format!("holdfast region salvage apply {}", quoted(id)),
-            )
-            .lowers_tier = true;
-        }
-        if let Some(why) = facts.unasked_for_salvages.first()
-            && facts.site.others.iter().all(|it| it.problem.is_empty())
-        {
-            self.concern(
-                Unknown,
-                format!("a site can't be asked for its salvages: {why}"),
-                "holdfast region salvage list",
             );
         }
     }
@@ -403,22 +282,6 @@ pub(crate) fn shrinkage(status: &ScheduleStatus) -> Option<String> {
         "its backups since {since} have less than half of the {} rows before, so the earlier backups are kept",
         status.rows
     ))
-}
-
-/// Returns how many seconds of a replication group's writes the site `other` lacks, or `None` if
-/// that site could not take over the group.
-fn loss_at(other: &SiteStatus, ours: &GroupStatus) -> Option<f64> {
-    let theirs = other
-        .groups
-        .iter()
-        .find(|it| it.group == ours.group && it.term == ours.term && it.phase != "seeding")?;
-    let is_partner = ours.protection.is_synchronous && ours.protection.partner == other.site;
-    match (ours.role, theirs.role) {
-        (Role::Standby, Role::Primary) => Some(0.0),
-        (Role::Primary, Role::Standby) if is_partner => Some(0.0),
-        (Role::Primary | Role::Standby, Role::Standby) => Some(theirs.lag_seconds.max(0.001)),
-        (Role::Fenced, _) | (_, Role::Fenced) | (Role::Primary, Role::Primary) => None,
-    }
 }
 
 fn path_of(backup: &InspectedBackup) -> String {
