@@ -94,15 +94,15 @@ def test_one_tenant_comes_back_from_a_backup(client, notes, run, tmp_path, is_ow
     run("backup", "delete", backup)
 
 
-def test_a_backup_needs_the_format_level_of_namespaces(notes, run, start_server, tmp_path):
+def test_a_store_from_before_namespaces_restores_and_drops_them(notes, run, start_server, tmp_path):
     backup = tmp_path / "backups/nightly"
     run("backup", "create", backup, "--collection", notes)
     older = Operator(start_server(data_dir=unpack("standalone-f709db80", tmp_path / "data")), backup.parent)
-    with pytest.raises(RuntimeError, match="it has namespaces, which need format level 4"):
-        older.restore(f"collection {notes}", backup.name)
-    older.run("upgrade", "finish")
     older.restore(f"collection {notes}", backup.name)
     assert older.run("namespaces", notes).splitlines() == TENANTS
+    # The upgrade is not finished, so this is the drop of format level 4.
+    MilvusClient(older.server.uri, dedicated=True).drop_partition(notes, TENANTS[0])
+    assert older.run("namespaces", notes).splitlines() == TENANTS[1:]
 
 
 def test_a_restore_stores_no_name_of_an_encrypted_tenant(start_server, tmp_path):

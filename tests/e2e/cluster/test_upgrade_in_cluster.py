@@ -32,7 +32,7 @@ def contents(cluster: Cluster) -> dict:
 
 @pytest.mark.slow
 def test_a_cluster_is_finished_when_no_older_process_is_left_and_refuses_an_unknown_level(tmp_path):
-    cluster = Cluster(unpack("cluster-f709db80", tmp_path), ALL_ROLES)
+    cluster = Cluster(unpack("cluster-a1475474", tmp_path), ALL_ROLES)
     share_folder(cluster)
     first, second, last = cluster.nodes
     try:
@@ -42,48 +42,50 @@ def test_a_cluster_is_finished_when_no_older_process_is_left_and_refuses_an_unkn
         # Its last start was that of the old release.
         wait_until("n3 is no member", lambda: not etcd.value("member/n3"))
         levels = {process["node"]: process["level"] for process in status(first)["processes"]}
-        assert levels == {"n1": 4, "n2": 4, "n3": 3}
+        assert levels == {"n1": 5, "n2": 5, "n3": 4}
         refused = finish(first)
         assert refused.returncode == 1 and "n3" in refused.stderr and "n2" not in refused.stderr, refused
-        assert status(first)["level"] == 3
+        assert status(first)["level"] == 4
 
         last.start(90)
         assert finish(second).returncode == 0
-        assert (len(etcd.value("wal/cluster")), status(second)["level"]) == (17, 4)
+        assert (len(etcd.value("wal/cluster")), status(second)["level"]) == (17, 5)
         assert not any("went back in time" in node.tail(1000) for node in cluster.nodes)
 
-        etcd.put(f"/holdfast/default/{LEVEL}", sealed(LEVEL, b"\x05\0\0\0"))
+        etcd.put(f"/holdfast/default/{LEVEL}", sealed(LEVEL, b"\x63\0\0\0"))
         wait_until("all have ended", lambda: not any(node.running() for node in cluster.nodes), 90)
-        assert all("format level 5" in node.tail(1) and node.stop() == 1 for node in cluster.nodes)
+        assert all("format level 99" in node.tail(1) and node.stop() == 1 for node in cluster.nodes)
         before = contents(cluster), etcd.keys()
         for roles in ("all", "log-node"):
             first.roles = roles
             with pytest.raises(StartFailed, match="exited with 1"):
                 first.start()
-            assert "format level 5" in first.tail(1)
+            assert "format level 99" in first.tail(1)
         words = ("bootstrap", "--from", str(cluster.s3.path), "--etcd", etcd.endpoint, "--assume-dead")
-        assert "format level 5" in run_holdfast(*words, env=cluster.s3.env()).stderr
+        assert "format level 99" in run_holdfast(*words, env=cluster.s3.env()).stderr
         assert (contents(cluster), etcd.keys()) == before
     finally:
         cluster.stop()
 
 
 @pytest.mark.slow
-def test_an_older_cluster_is_migrated_once_all_its_nodes_have_this_release(tmp_path):
-    cluster = Cluster(unpack("cluster-383e80d7", tmp_path), ALL_ROLES)
+@pytest.mark.parametrize("release", ["383e80d7", "f709db80"])
+def test_an_older_cluster_is_migrated_once_all_its_nodes_have_this_release(tmp_path, release):
+    cluster = Cluster(unpack(f"cluster-{release}", tmp_path), ALL_ROLES)
     share_folder(cluster)
     first, second, last = cluster.nodes
     try:
         etcd = cluster.etcd.start()
+        before = etcd.value("wal/cluster"), etcd.value(LEVEL)
         with ThreadPoolExecutor(2) as pool:
             starts = [pool.submit(node.start, 120) for node in (first, second)]
-            why = "before 0.4.0 (n3)"
+            why = "before 0.5.0 (n3)"
             wait_until("it says why it waits", lambda: first.log.exists() and why in first.tail(1000), 90)
-            assert (len(etcd.value("wal/cluster")), etcd.value(LEVEL)) == (16, b"")
+            assert (etcd.value("wal/cluster"), etcd.value(LEVEL)) == before
             last.start(90)
             for start in starts:
                 start.result()
-        assert (len(etcd.value("wal/cluster")), status(second)["level"]) == (17, 3)
+        assert (len(etcd.value("wal/cluster")), status(second)["level"]) == (17, 4)
         assert not any("went back in time" in node.tail(1000) for node in cluster.nodes)
     finally:
         cluster.stop()

@@ -23,7 +23,7 @@ from server import PROJECT, Server, StartFailed, find_binary, run_holdfast, wait
 from upgrade_load import CITY, TIMEOUT, Balancer, Load, operate, post
 
 #: The release whose format level is the one before the newest.
-RELEASE, LEVEL = "f709db80", 3
+RELEASE, LEVEL = "a1475474", 4
 LAYOUTS = {"separate": SEPARATE_ROLES, "all": ALL_ROLES}
 
 

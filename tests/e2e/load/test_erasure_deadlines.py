@@ -74,10 +74,6 @@ def test_a_bootstrap_keeps_the_deadline_of_its_store(start_server: Start, tmp_pa
         unpack("standalone-f709db80", tmp_path / "own")
     server = start_server()
     if is_upgraded:
-        with closing(MilvusClient(server.uri)) as client:
-            for properties in ({"collection.erase_after": "7d"}, {"collection.divide_by_vector": "true"}):
-                with pytest.raises(MilvusException, match="upgrade finish"):
-                    client.create_collection("early", dimension=2, properties=properties)
         assert finish(server).returncode == 0
     days = 1 if is_upgraded else 30
     assert days_of_new_collection(server, "before") == days

@@ -224,6 +224,37 @@ def test_rows_and_deletes_come_back_although_no_site_has_the_records_any_more(st
         assert apply(west)[0] == 0 and 10 not in rows(west)
 
 
+def test_a_namespace_that_was_dropped_since_stays_away(start_regions):
+    with start_regions({}) as regions:
+        east, west = regions.sites
+        old = east.client()
+        tenant_notes.create(old, "notes")
+        tenant_notes.put(old, "notes", "shared", [1, 2], "shared")
+        regions.add_standby()
+        west.kill9()
+        for tenant in ("shared", "unseen", "kept"):
+            tenant_notes.put(old, "notes", tenant, [2, 3], "lost")
+        fail_over(east, west)
+        new = west.client()
+        for tenant in ("shared", "unseen"):
+            new.drop_partition("notes", tenant)
+        tenant_notes.put(new, "notes", "shared", [9], "newer")
+        east.start(TIMEOUT).wait_for("standby")
+
+        lost = {2: "lost", 3: "lost"}
+        code, reports = apply(west)
+        assert code == 1, reports
+        assert reports["notes"]["problem"].split("; ") == [
+            f"2 rows belonged to namespace {tenant}, which was dropped since: to get them, use --overwrite"
+            for tenant in ("shared", "unseen")
+        ]
+        assert tenant_notes.contents(new, "notes") == {"kept": lost, "shared": {9: "newer"}}
+        assert apply(west, "--overwrite")[0] == 0
+        assert tenant_notes.contents(new, "notes") == {"kept": lost, "shared": lost | {9: "newer"}, "unseen": lost}
+        assert apply(west)[0] == 0
+        west.region("verify")
+
+
 def test_rows_come_back_to_their_namespaces(start_regions):
     with start_regions({}) as regions:
         east, west = regions.sites

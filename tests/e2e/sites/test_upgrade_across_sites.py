@@ -1,6 +1,7 @@
 """Sites raise their format level together."""
 
 import pytest
+from erasure import days_of_new_collection
 from format_level import finish, status
 from regions import run_regions
 from released import unpack
@@ -9,15 +10,20 @@ pytestmark = [pytest.mark.process, pytest.mark.timeout(240)]
 
 
 def test_sites_finish_an_upgrade_together(tmp_path, request):
-    unpack("standalone-b55654ea", tmp_path / "east")
+    unpack("standalone-a1475474", tmp_path / "east")
     with run_regions(tmp_path, request.getfixturevalue("_servers")) as regions:
         east, west = regions.sites
         regions.add_standby()
-        assert status(west)["level"] == 3
+        assert status(west)["level"] == 4
         west.kill9()
         refused = finish(east)
         assert refused.returncode == 1 and "needs site west" in refused.stderr, refused
-        assert status(east)["level"] == 3
+        assert status(east)["level"] == 4
         west.start().wait_for("standby")
         assert finish(west).returncode == 0
-        assert [status(site)["level"] for site in regions.sites] == [4, 4]
+        assert [status(site)["level"] for site in regions.sites] == [5, 5]
+        # The store began at level 4, so both sites keep the longer deadline.
+        assert days_of_new_collection(east, "before") == 30
+        west.region("switchover")
+        west.wait_for("primary")
+        assert days_of_new_collection(west, "after") == 30

@@ -1,4 +1,4 @@
-"""The format level: released data are at level 3 until `holdfast upgrade finish`.
+"""The format level: released data are at level 4 until `holdfast upgrade finish`.
 
 That this release can then be rolled back is what `upgrade_drill.py` shows, which needs the old binary.
 """
@@ -8,7 +8,7 @@ import shutil
 from contextlib import closing
 
 import pytest
-from expect import UNSUPPORTED, refused
+from expect import COLLECTION_NOT_LOADED, refused
 from format_level import finish, status
 from pymilvus import DataType, MilvusClient
 from released import unpack
@@ -44,8 +44,8 @@ def index_built_for_ivf(client: MilvusClient, name: str) -> str:
     return client.describe_index(name, "v")["served_by"].split()[0]
 
 
-@pytest.mark.parametrize("release", ["383e80d7", "f709db80"])
-def test_released_data_are_at_level_3_until_the_upgrade_is_finished(start_server, tmp_path, release):
+@pytest.mark.parametrize("release", ["383e80d7", "a1475474"])
+def test_released_data_are_at_level_4_until_the_upgrade_is_finished(start_server, tmp_path, release):
     data = unpack(f"standalone-{release}", tmp_path / "data")
     server = start_server(data_dir=data)
 
@@ -73,24 +73,27 @@ def test_released_data_are_at_level_3_until_the_upgrade_is_finished(start_server
         assert index_built_for_ivf(client, "new") == "IVF_RABITQ"
         tenants = client.create_schema(enable_namespace=True).add_field("id", DataType.INT64, is_primary=True)
         tenants.add_field("v", DataType.FLOAT_VECTOR, dim=2)
-        with refused(UNSUPPORTED, "holdfast upgrade finish"):
-            client.create_collection("tenants", schema=tenants)
-    assert archive_version(1) == 1
+        client.create_collection("spaces", schema=tenants)
+        client.insert("spaces", [{"id": 1, "v": [1, 2]}], namespace="acme")
+        # At level 4, a drop is a delete by filter.
+        with refused(COLLECTION_NOT_LOADED, "not loaded"):
+            client.drop_partition("spaces", "acme")
+    assert archive_version(1) == 2
     before = lose_metadata()
-    assert before["level"] == 3 and any("timeline" in feature for feature in before["waiting"])
+    assert before["level"] == 4 and any("namespace" in feature for feature in before["waiting"])
     for _ in range(2):
-        assert "format level 4" in finish(server).stdout
-    assert lose_metadata() == {"level": 4, "newest_level": 4, "processes": [], "waiting": []}
+        assert "format level 5" in finish(server).stdout
+    assert lose_metadata() == {"level": 5, "newest_level": 5, "processes": [], "waiting": []}
     assert archive_version(2) == 2
 
-    # The log comes back from files of both versions.
+    # The log comes back from the archive, which has files of both levels.
     server.kill9()
     shutil.rmtree(data / "wal")
     (data / "meta.redb").unlink()
     with closing(MilvusClient(server.start().uri)) as client:
         client.load_collection("new")
         assert [row["id"] for row in client.query("new", "id > 0", consistency_level="Strong")] == [1, 2]
-        client.create_collection("tenants", schema=tenants)
+        client.drop_partition("spaces", "acme")
 
 
 def test_only_administrators_may_finish_and_the_audit_log_has_it(start_server, tmp_path):
@@ -103,7 +106,7 @@ def test_only_administrators_may_finish_and_the_audit_log_has_it(start_server, t
     token.write_text("guest:another-password")
     assert "does not have the role admin" in finish(server, "--token-file", str(token)).stderr
     token.write_text("root:a-long-password")
-    assert json.loads(finish(server, "--token-file", str(token), "--json").stdout)["level"] == 4
+    assert json.loads(finish(server, "--token-file", str(token), "--json").stdout)["level"] == 5
     server.stop()
     events = [json.loads(line) for line in audit.read_text().splitlines()]
     results = {event["user"]: event["result"] for event in events if event["call"] == "FinishUpgrade"}

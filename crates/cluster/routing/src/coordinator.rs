@@ -15,8 +15,6 @@ use tokio::time::{Instant, timeout};
 
 use crate::retry::{Retries, RetryTimeout};
 
-mod level_3;
-
 /// How long to retry a coordinator that is reachable but keeps failing a call. It then lacks
 /// something that it needs, so no takeover will help, and the client should learn the cause before
 /// timing out.
@@ -117,10 +115,8 @@ where
             active.mark_seen();
             let asked = self.active.now();
             let began = Instant::now();
-            let mut idempotency = C::IDEMPOTENCY;
             let answer = match self.active_member() {
                 Ok(member) => {
-                    idempotency = level_3::idempotency_at(&member, idempotency, attempt)?;
                     let coordinator = self.clients.coordinator(&member.address);
                     attempt
                         .scope(Handle::<C>::handle(&*coordinator, request.clone()))
@@ -132,7 +128,7 @@ where
                 Ok(answer) => return Ok(answer),
                 Err(failure) => failure,
             };
-            if !idempotency.allows_retry(&failure) {
+            if !C::IDEMPOTENCY.allows_retry(&failure) {
                 return Err(retries.final_failure(failure));
             }
             attempt.is_repeat |= failure.code == Code::OutcomeUnknown;

@@ -32,7 +32,9 @@ use holdfast_node_api::{
 };
 use holdfast_runtime::Clock;
 use holdfast_segment::{Hit, Holder, merge_hit_lists, merge_rows};
-use holdfast_types::{ChannelId, Code, CollectionId, Failure, PartitionId, PkList, Timestamp};
+use holdfast_types::{
+    ChannelId, Code, CollectionId, Failure, Namespace, PartitionId, PkList, Timestamp,
+};
 use tokio::time::Instant;
 
 pub use self::replicas::ReplicaRouter;
@@ -353,6 +355,18 @@ impl StreamNode for StreamRouter {
     async fn write(&self, request: WriteRequest) -> Result<WriteAck, Failure> {
         self.send(request, |node, request| {
             async move { node.write(request).await }.boxed()
+        })
+        .await
+    }
+
+    async fn drop_namespace(
+        &self,
+        request: WriteRequest,
+        namespace: Namespace,
+    ) -> Result<WriteAck, Failure> {
+        self.send(request, |node, request| {
+            let namespace = namespace.clone();
+            async move { node.drop_namespace(request, namespace).await }.boxed()
         })
         .await
     }

@@ -23,7 +23,7 @@ use holdfast_proto::{
     batch::{self, BatchError},
     persisted::record as pb,
 };
-use holdfast_types::{Code, Coded, CollectionId, PartitionId, PkList, Timestamp};
+use holdfast_types::{Code, Coded, CollectionId, Namespace, PartitionId, PkList, Timestamp};
 use prost::Message;
 
 pub use self::{
@@ -65,6 +65,8 @@ pub struct WriteRecord {
     /// The data for answering a repeated request. Set only if `request` comes from a client's
     /// idempotency key.
     pub receipt: Option<Receipt>,
+    /// The namespace that the write drops. `parts` delete the keys that it had.
+    pub dropped_namespace: Option<Namespace>,
 }
 
 /// The result of a write, logged so that a repeated request gets the same answer.
@@ -152,6 +154,9 @@ pub enum RecordError {
         /// Index of the part.
         part: usize,
     },
+    /// The name of the dropped namespace is not valid.
+    #[error("a log record drops a namespace with an invalid name")]
+    Namespace,
 }
 
 impl Coded for RecordError {
@@ -164,7 +169,8 @@ impl Coded for RecordError {
             | Self::Message(_)
             | Self::Rows { .. }
             | Self::NotOneBatch { .. }
-            | Self::Keys { .. } => Code::Corrupt,
+            | Self::Keys { .. }
+            | Self::Namespace => Code::Corrupt,
         }
     }
 }
@@ -205,6 +211,15 @@ impl Record {
         match self {
             Self::Write(write) => &write.parts,
             Self::Import(_) | Self::Truncate { .. } => &[],
+        }
+    }
+
+    /// The namespace that the record drops, if any.
+    #[must_use]
+    pub fn dropped_namespace(&self) -> Option<&Namespace> {
+        match self {
+            Self::Write(write) => write.dropped_namespace.as_ref(),
+            Self::Import(_) | Self::Truncate { .. } => None,
         }
     }
 
@@ -258,6 +273,7 @@ fn without_changes(ts: Timestamp, collection: CollectionId) -> Record {
         request: None,
         parts: Vec::new(),
         receipt: None,
+        dropped_namespace: None,
     })
 }
 
@@ -269,7 +285,9 @@ fn decode_write(write: pb::Write) -> Result<WriteRecord, RecordError> {
         sequence,
         parts,
         receipt,
+        dropped_namespace,
     } = write;
+    let dropped_namespace = dropped_namespace.as_deref().map(Namespace::new).transpose();
     let parts = parts.into_iter().enumerate().map(|(i, part)| {
         let pb::Part {
             shard,
@@ -296,6 +314,7 @@ fn decode_write(write: pb::Write) -> Result<WriteRecord, RecordError> {
         collection: CollectionId(collection),
         request: client.zip(sequence),
         receipt: receipt.map(decode_receipt),
+        dropped_namespace: dropped_namespace.map_err(|_| RecordError::Namespace)?,
         parts: parts.collect::<Result<_, RecordError>>()?,
     })
 }

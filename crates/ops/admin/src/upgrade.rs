@@ -13,6 +13,8 @@ use crate::AdminService;
 
 /// How often [`finish`] starts over because processes have joined or changed their entries.
 const ATTEMPTS_MAX: usize = 64;
+/// The first release that knows [`FormatLevel::PREVIOUS`].
+const PREVIOUS_RELEASE: &str = "0.5.0";
 
 /// Returns the store's format level, the levels that its processes support, and the features that
 /// wait for a higher level.
@@ -70,7 +72,7 @@ pub async fn migrate(store: &dyn MetaStore, catalog: &Catalog) -> Result<Option<
         if !older.is_empty() {
             return Ok(Some(format!(
                 "this release does not write format level {level}, and can't raise it while nodes have last run \
-                 a release before 0.4.0 ({}): start all nodes with this release at once, or upgrade to 0.4.0 first",
+                 a release before {PREVIOUS_RELEASE} ({}): start all nodes with this release at once, or upgrade to {PREVIOUS_RELEASE} first",
                 older.join(", ")
             )));
         }
@@ -78,7 +80,7 @@ pub async fn migrate(store: &dyn MetaStore, catalog: &Catalog) -> Result<Option<
             .raise_format_level(FormatLevel::PREVIOUS, unchanged)
             .await?
         {
-            tracing::warn!(from = %level, to = %FormatLevel::PREVIOUS, "the format level was raised, so releases before 0.4.0 no longer open this store");
+            tracing::warn!(from = %level, to = %FormatLevel::PREVIOUS, "the format level was raised, so releases before {PREVIOUS_RELEASE} no longer open this store");
         }
     }
     Ok(None)
@@ -210,16 +212,16 @@ mod tests {
         let names = format!("start {}, p with this release", log_node.node);
         assert!(refused.contains(&names), "{refused}");
         let waits = migrate(&*store, &catalog).await.unwrap().unwrap();
-        assert!(waits.contains("upgrade to 0.4.0 first"), "{waits}");
+        assert!(waits.contains("upgrade to 0.5.0 first"), "{waits}");
         let before = status(&*store).await.unwrap();
         assert!(before.level == 1 && !before.waiting.is_empty());
 
         log_node.generation += 1;
         write(new_log_node(&log_node).delete("member/p")).await;
         assert_eq!(migrate(&*store, &catalog).await.unwrap(), None);
-        assert_eq!(catalog.snapshot().format_level(), FormatLevel::V3);
+        assert_eq!(catalog.snapshot().format_level(), FormatLevel::V4);
         let after = finish(&*store, &catalog).await.unwrap();
-        assert_eq!((after.level, after.processes[0].level), (4, 4));
+        assert_eq!((after.level, after.processes[0].level), (5, 5));
         assert!(after.waiting.is_empty());
     }
 }

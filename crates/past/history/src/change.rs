@@ -4,8 +4,8 @@ use arrow_array::RecordBatch;
 use holdfast_meta::CollectionMeta;
 use holdfast_storage::imported;
 use holdfast_types::{
-    Code, CollectionId, Failure, FieldId, FileRole, PartitionId, PkList, ShardId, Timestamp,
-    columns,
+    Code, CollectionId, Failure, FieldId, FileRole, Namespace, PartitionId, PkList, ShardId,
+    Timestamp, columns,
 };
 use holdfast_wal::{Record, record::ImportPart};
 
@@ -19,6 +19,9 @@ pub struct Change<'r> {
     /// Whether the record removes all earlier rows of the collection's shards on its channel.
     /// `parts` is then empty.
     pub truncates: bool,
+    /// The namespace that the record drops. `parts` delete the keys that it had, so only those who
+    /// bring back other keys need this.
+    pub dropped_namespace: Option<&'r Namespace>,
     /// The changes, one for each shard and partition.
     pub parts: Vec<ShardChange<'r>>,
 }
@@ -77,6 +80,7 @@ impl<'r> Change<'r> {
             ts: record.ts(),
             collection,
             truncates: matches!(record, Record::Truncate { .. }),
+            dropped_namespace: record.dropped_namespace(),
             parts,
         }
     }

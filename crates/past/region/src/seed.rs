@@ -10,11 +10,9 @@
 //! |-----------|---------------------------------------------------|
 //! | `stage`   | copies keys, records and files into the store     |
 //! | `install` | replaces the logs and keys of this site by those  |
-//! | `level_3` | what replaces a new timeline at format level 3    |
 //! | `reseed`  | stages while the roles run, and then stops them   |
 
 mod install;
-mod level_3;
 mod reseed;
 mod stage;
 

@@ -90,24 +90,21 @@ impl FormatLevel {
         Self::from_number(u32::from_le_bytes(*number))
     }
 
-    /// The value of [`keys::FORMAT_LEVEL`] in a store that does not defer erasure.
-    pub(crate) fn encode(self) -> Bytes {
-        envelope::seal(keys::FORMAT_LEVEL, &self.number().to_le_bytes())
+    /// The value of [`keys::FORMAT_LEVEL`] in a store that does or does not [defer erasure](defers_erasure).
+    pub(crate) fn encode(self, defers_erasure: bool) -> Bytes {
+        let mut payload = self.number().to_le_bytes().to_vec();
+        payload.extend(defers_erasure.then_some(DEFERS_ERASURE));
+        envelope::seal(keys::FORMAT_LEVEL, &payload)
     }
 
     /// A transaction that gives a new store the newest level. It fails on a store that any process
     /// has used, because each begins by creating the cluster's identity or the default database.
     #[must_use]
     pub fn for_new_store() -> Txn {
-        let mut payload = Self::NEWEST.number().to_le_bytes().to_vec();
-        payload.push(DEFERS_ERASURE);
         Txn::new()
             .expect(keys::CLUSTER_ID, Expect::Absent)
             .expect(keys::CATALOG, Expect::PrefixAbsent)
-            .put(
-                keys::FORMAT_LEVEL,
-                envelope::seal(keys::FORMAT_LEVEL, &payload),
-            )
+            .put(keys::FORMAT_LEVEL, Self::NEWEST.encode(true))
     }
 
     /// The value of [`keys::CLUSTER_ID`] at this level. Above level 1 a zero follows the identity, so
@@ -129,7 +126,7 @@ impl fmt::Display for FormatLevel {
 }
 
 /// Whether a store with this value at [`keys::FORMAT_LEVEL`] lets a few dead rows wait longer for
-/// their erasure. Only a new store does: the operator of an upgraded one may have promised its
+/// their erasure. Only a store that began at level 4 or later does: the operator of an older one may have promised its
 /// deadline to others.
 pub(crate) fn defers_erasure(value: Option<&Bytes>) -> Result<bool, MetaError> {
     let Some(value) = value else {

@@ -76,7 +76,6 @@ impl CoordinatorService {
 
     fn check_collection_property(&self, key: &str, value: &str) -> Result<(), Failure> {
         properties::check_collection(key, value)?;
-        properties::check_level(key, value, self.parts.catalog.snapshot().format_level())?;
         if key == holdfast_restore::WINDOW {
             self.restore.check_window(value)?;
         }

@@ -11,7 +11,7 @@ use std::{
 
 use futures::{StreamExt, channel::mpsc};
 use holdfast_jobs::Claim;
-use holdfast_meta::{CollectionMeta, Compaction, FormatLevel, IndexKind, IndexMeta, Work};
+use holdfast_meta::{CollectionMeta, Compaction, IndexKind, IndexMeta, Work};
 use holdfast_node_api::{
     coordinator::{CollectionName, CompactionProgress, MergeState, NOTHING_TO_MERGE},
     worker::{Compacted, CompactionJob, JobOutcome},
@@ -425,8 +425,7 @@ impl CoordinatorService {
                         .schema
                         .fields
                         .iter()
-                        .any(|field| field.is_clustering_key)
-                    && self.parts.catalog.snapshot().format_level() > FormatLevel::V3,
+                        .any(|field| field.is_clustering_key),
             },
             is_churning: mode == Mode::Automatic && self.churn.lock().contains_key(&meta.id),
             expired_before,

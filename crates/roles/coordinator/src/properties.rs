@@ -10,12 +10,9 @@ pub(crate) mod namespaces;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use holdfast_meta::{
-    CollectionMeta, DatabaseMeta, FormatLevel, LoadSpec, NameOf, check_name,
-    property::{DIVIDE_BY_VECTOR, ERASE_AFTER, is_on},
-};
+use holdfast_meta::{CollectionMeta, DatabaseMeta, LoadSpec, NameOf, check_name};
 use holdfast_runtime::Clock;
-use holdfast_types::{Code, CollectionSchema, DataType, Failure, Timestamp};
+use holdfast_types::{CollectionSchema, DataType, Failure, Timestamp};
 
 pub(crate) use holdfast_meta::property::{TIMEZONE, TTL, TTL_FIELD};
 pub(crate) use known::{check_collection, check_database, check_field};
@@ -44,18 +41,6 @@ pub(crate) const COLLECTION_RESOURCE_GROUPS: &str = "collection.resource_groups"
 
 /// The maximum time to live: a hundred years, as in Milvus.
 const TTL_SECONDS_MAX: i64 = 3_155_760_000;
-
-/// Refuses a collection property that the previous release would ignore, while that may run again.
-pub(crate) fn check_level(key: &str, value: &str, level: FormatLevel) -> Result<(), Failure> {
-    let is_new = key == ERASE_AFTER || (key == DIVIDE_BY_VECTOR && is_on(value));
-    if is_new && level < FormatLevel::V4 {
-        let problem = format!(
-            "property {key} needs format level 4, and this store has level {level}: run `holdfast upgrade finish`"
-        );
-        return Err(Failure::new(Code::Unsupported, problem));
-    }
-    Ok(())
-}
 
 fn check_ttl(value: &str) -> Result<(), Failure> {
     let seconds: i64 = value.parse().map_err(|_| {

@@ -9,8 +9,6 @@ use holdfast_types::{Code, CollectionId, Failure};
 
 use crate::{CoordinatorService, collections::with_client_name};
 
-mod level_3;
-
 impl CoordinatorService {
     pub(crate) async fn truncate_collection(&self, name: &CollectionName) -> Result<(), Failure> {
         let (id, request) = self.truncation_target(name).await?;
@@ -53,8 +51,11 @@ impl CoordinatorService {
             .target_of(attempt.request, resolve)
             .await?;
         if level < FormatLevel::V4 {
-            level_3::refuse_repeat(attempt)?;
-            return Ok((id, None));
+            // Release 0.5.0 made the first attempt before the store was raised, and logged no request id.
+            return Err(Failure::new(
+                Code::Unsupported,
+                "the truncate was interrupted by the upgrade, and is not repeated: send it again if the rows that were written since may go too",
+            ));
         }
         Ok((id, Some(attempt.request)))
     }

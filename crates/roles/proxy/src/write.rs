@@ -8,6 +8,7 @@
 //! | `partial`    | an upsert of some fields: read, merge, write, retry on a conflict |
 //! | `stored`     | rows that were stored before, under the definition of today       |
 //! | `delete`     | rows by key or filter                                             |
+//! | `drop_namespace` | all rows of a namespace                                       |
 //! | `functions`  | fills the fields that BM25 functions compute                      |
 //! | `embedding`  | vectors of texts, from a model server                             |
 //! | `request`    | checks that the calls share                                       |
@@ -25,6 +26,7 @@
 mod arrays;
 mod condition;
 pub(crate) mod delete;
+pub(crate) mod drop_namespace;
 pub(crate) mod embedding;
 mod fingerprint;
 pub(crate) mod functions;

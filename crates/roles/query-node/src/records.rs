@@ -85,6 +85,8 @@ pub(crate) fn apply(
         ts,
         collection,
         truncates,
+        // The parts have its keys.
+        dropped_namespace: _,
         parts,
     } = Change::of(record);
     if truncates {

@@ -10,6 +10,7 @@
 //! |---------------|-----------------------------------------------------------|
 //! | `preparing`   | requests to encoded records, before they wait for a turn  |
 //! | `sequencing`  | the critical section: timestamps and positions in the log |
+//! | `holds`       | keeps rows out of a namespace while it is being dropped   |
 //! | `applying`    | durable records to the shards, in log order               |
 //! | `read_points` | the points at which reads see everything they must        |
 //! | `covering`    | keeps later owners above the timestamp of an exact read   |
@@ -20,6 +21,7 @@ mod applying;
 mod covering;
 mod following;
 mod health;
+mod holds;
 mod preparing;
 mod read_points;
 mod sequencing;
@@ -40,7 +42,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 
 pub use self::following::PrimarySite;
 pub(crate) use self::following::SiteRole;
-use self::{following::Following, health::Symptoms, sequencing::Sequencer};
+use self::{following::Following, health::Symptoms, holds::Holds, sequencing::Sequencer};
 use crate::{
     archiver::Backlog,
     channel_state::{ChannelState, StateAt},
@@ -164,6 +166,7 @@ impl Channel {
                 recent,
                 issued: 0,
                 underway: HashMap::new(),
+                holds: Holds::default(),
                 queue,
                 failed: None,
             }),

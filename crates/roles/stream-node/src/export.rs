@@ -5,6 +5,7 @@
 //! taken as they are; if rows of them were deleted or written since, they get another Deletes file.
 
 mod count;
+mod namespace_keys;
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use holdfast_segment::{PastDeletes, SealedRows};
 use holdfast_storage::{Bounds, Manifest, SegmentEntry, Uncommitted, delete_log, paths};
 use holdfast_types::{Code, Failure, FileRole, ManifestVersion, Pk, PkList, ShardId, Timestamp};
 
-pub(crate) use self::count::LastCount;
+pub(crate) use self::{count::LastCount, namespace_keys::FoundKeys};
 use crate::{
     flush::Flusher,
     shard::{Shard, Unflushed},

@@ -10,7 +10,7 @@
 use std::{collections::HashMap, sync::Arc};
 
 use holdfast_runtime::{MemoryBudget, MemoryKind, Reservation};
-use holdfast_types::{CollectionId, Pk, Timestamp};
+use holdfast_types::{CollectionId, Namespace, Pk, Timestamp};
 
 /// Keys per generation, which takes about 1 MiB.
 const GENERATION: usize = 1 << 15;
@@ -21,6 +21,11 @@ const ENTRY_BYTES: usize = 20;
 /// The key that stands for all rows of a collection: a truncate changes them without naming any.
 pub(crate) fn all_rows_of(collection: CollectionId) -> Pk {
     Pk::Int(i64::MIN ^ collection.0)
+}
+
+/// The key that stands for all rows of a namespace: its drop also concerns keys that had no row.
+pub(crate) fn all_rows_in(namespace: &Namespace) -> Pk {
+    namespace.end()
 }
 
 /// Timestamps of the last writes of recently written keys. A hash collision only causes a needless

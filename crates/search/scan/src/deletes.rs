@@ -5,7 +5,7 @@ use std::sync::Arc;
 use holdfast_runtime::CpuPool;
 use holdfast_segment::{PastDeletes, SegmentFile, StoredDeletes};
 use holdfast_storage::{Readers, SegmentEntry, Store};
-use holdfast_types::{Failure, FileRole, PkList, Timestamp};
+use holdfast_types::{Code, Failure, FileRole, Namespace, Pk, PkList, Timestamp};
 
 use crate::map_any_size;
 
@@ -59,6 +59,39 @@ impl DeletesAt {
             Ok::<_, Failure>((new.file != own.bytes).then_some(new))
         });
         written.await?
+    }
+
+    /// Passes `take` the keys of a namespace's rows that a segment shows as of `at`, on the pool.
+    ///
+    /// # Errors
+    /// As [`Self::file_for`].
+    pub async fn live_keys<T: Send + 'static>(
+        &self,
+        store: &Store,
+        pool: &CpuPool,
+        entry: &SegmentEntry,
+        namespace: &Namespace,
+        take: impl FnOnce(&mut dyn Iterator<Item = Pk>) -> T + Send + 'static,
+    ) -> Result<T, Failure> {
+        let keys = verified_file(store, pool, entry, FileRole::Keys).await?;
+        let mut deletes = verified_file(store, pool, entry, FileRole::Deletes).await?;
+        if (self.cuts(entry) || !self.keys.is_empty() || self.at < Timestamp::MAX)
+            && let Some(changed) = self.file_for(store, pool, entry).await?
+        {
+            deletes.bytes = changed.file;
+        }
+        let namespace = namespace.clone();
+        let finding = pool.run(move || {
+            let stored = StoredDeletes::open(&keys, &deletes)?;
+            let taken = take(&mut stored.live_keys(&namespace));
+            // A lost page reads as zeros, and would hide keys.
+            if holdfast_storage::is_damaged(&keys.bytes) {
+                let problem = "a key file could not be read any more while it was in use";
+                return Err(Failure::new(Code::Unavailable, problem));
+            }
+            Ok(taken)
+        });
+        finding.await?
     }
 }
 

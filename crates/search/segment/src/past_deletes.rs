@@ -4,7 +4,7 @@
 //! the rows' keys, deletes and timestamps are read.
 
 use bytes::Bytes;
-use holdfast_types::{PkList, Timestamp};
+use holdfast_types::{Namespace, Pk, PkList, Timestamp};
 
 use crate::{
     DamagedSegment, SegmentFile,
@@ -49,6 +49,19 @@ impl StoredDeletes {
     #[must_use]
     pub fn has_any(&self, keys: &PkList) -> bool {
         keys.iter().any(|key| !self.keys.rows(&key).is_empty())
+    }
+
+    /// The keys of a namespace's rows that the Deletes file does not list, in ascending order.
+    pub fn live_keys(&self, namespace: &Namespace) -> impl Iterator<Item = Pk> {
+        let rows = self.keys.rows_of_namespace(namespace);
+        let mut is_live = vec![true; rows.len()];
+        for &(row, _) in &self.deletes {
+            if rows.contains(&(row as usize)) {
+                is_live[row as usize - rows.start] = false;
+            }
+        }
+        let live = rows.zip(is_live).filter(|(_, is_live)| *is_live);
+        live.map(|(row, _)| self.keys.get(row))
     }
 
     /// Marks every row as deleted that is not visible at `at`. `later` are deletes that the file

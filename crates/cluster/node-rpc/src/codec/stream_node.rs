@@ -8,8 +8,8 @@ use holdfast_node_api::{
 };
 use holdfast_proto::internal::node as pb;
 use holdfast_types::{
-    CollectionId, DatabaseId, Failure, Lsn, ManifestVersion, PartitionId, PkList, SegmentId,
-    Timestamp,
+    CollectionId, DatabaseId, Failure, Lsn, ManifestVersion, Namespace, PartitionId, PkList,
+    SegmentId, Timestamp,
 };
 
 use super::{Malformed, WireMessage, list, list_to_wire, optional, present, required};
@@ -59,6 +59,29 @@ impl WireMessage for WriteRequest {
 
     fn only_collection(&self) -> Option<CollectionId> {
         Some(self.collection)
+    }
+}
+
+impl WireMessage for (WriteRequest, Namespace) {
+    type Wire = pb::DropNamespaceRequest;
+
+    fn into_wire(self) -> Result<pb::DropNamespaceRequest, Failure> {
+        let (write, namespace) = self;
+        Ok(pb::DropNamespaceRequest {
+            write: Some(write.into_wire()?),
+            namespace: namespace.name().to_owned(),
+        })
+    }
+
+    fn from_wire(wire: pb::DropNamespaceRequest) -> Result<Self, Malformed> {
+        let pb::DropNamespaceRequest { write, namespace } = wire;
+        let namespace =
+            Namespace::new(&namespace).map_err(|it| Malformed::new("namespace", it.message))?;
+        Ok((required("write", write)?, namespace))
+    }
+
+    fn only_collection(&self) -> Option<CollectionId> {
+        Some(self.0.collection)
     }
 }
 

@@ -7,7 +7,6 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use async_trait::async_trait;
 use futures::FutureExt;
-use holdfast_meta::FormatLevel;
 use holdfast_node_api::{
     near_segments::{self, SegmentRanking},
     placement::SegmentFilter,
@@ -30,11 +29,9 @@ impl QueryRouter {
             return false;
         }
         let snapshot = self.0.catalog.snapshot();
-        // Nodes of earlier releases can't rank segments.
-        snapshot.format_level() >= FormatLevel::V4
-            && snapshot
-                .collection(view.collection)
-                .is_some_and(|meta| meta.divides_by_vector())
+        snapshot
+            .collection(view.collection)
+            .is_some_and(|meta| meta.divides_by_vector())
             && !self.has_whole_replicas(view.collection)
     }
 

@@ -20,7 +20,7 @@ impl StreamRouter {
     pub(super) async fn send(
         &self,
         request: WriteRequest,
-        write: fn(Arc<dyn StreamNode>, WriteRequest) -> Writing,
+        write: impl Fn(Arc<dyn StreamNode>, WriteRequest) -> Writing + Send + Sync,
     ) -> Result<WriteAck, Failure> {
         let Some(first) = request.parts.first() else {
             return Err(Failure::invalid("a write without any part"));

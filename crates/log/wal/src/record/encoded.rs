@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use holdfast_crypto::DataKey;
 use holdfast_proto::persisted::record as pb;
-use holdfast_types::{CollectionId, FieldId, PkList, Timestamp};
+use holdfast_types::{CollectionId, FieldId, Namespace, PkList, Timestamp};
 use prost::Message;
 
 use super::{
@@ -39,16 +39,17 @@ impl EncodedRecord {
         request: Option<(u64, u64)>,
         parts: &[WritePart],
     ) -> Self {
-        Self::write_with(collection, request, None, parts, None)
+        Self::write_with(collection, request, None, None, parts, None)
     }
 
-    /// Like [`Self::write`], for a write that may have an idempotency key, and may be
+    /// Like [`Self::write`], for a write that may have an idempotency key, drop a namespace, or be
     /// [encrypted](Self::encrypted).
     #[must_use]
     pub fn write_with(
         collection: CollectionId,
         request: Option<(u64, u64)>,
         receipt: Option<Receipt>,
+        dropped_namespace: Option<&Namespace>,
         parts: &[WritePart],
         encryption: Option<(&DataKey, FieldId)>,
     ) -> Self {
@@ -80,6 +81,7 @@ impl EncodedRecord {
                 first_key: it.first_key,
                 found: it.found,
             }),
+            dropped_namespace: dropped_namespace.map(|it| it.name().to_owned()),
         });
         Self::encode(&pb::Record { body: Some(body) }, counts, encryption)
     }

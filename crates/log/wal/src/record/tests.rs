@@ -68,6 +68,7 @@ fn payload(parts: &[WritePart]) -> Bytes {
 fn write(parts: Vec<WritePart>) -> Record {
     Record::Write(WriteRecord {
         receipt: None,
+        dropped_namespace: None,
         ts: TS,
         collection: CollectionId(5),
         request: REQUEST,
@@ -112,6 +113,17 @@ fn an_import_keeps_its_bytes() {
     let payload = EncodedRecord::import(&import).with_timestamp(TS);
     assert_eq!(payload, golden);
     assert_eq!(Record::decode(payload).unwrap(), Record::Import(import));
+}
+
+#[test]
+fn the_drop_of_a_namespace_keeps_its_bytes() {
+    let acme = Namespace::new("acme").unwrap();
+    let golden: &[u8] = b"\x0a\x15\x09\x4d\0\0\0\0\0\0\0\x10\x05\x18\x00\x20\x09\x3a\x04acme";
+    let record = EncodedRecord::write_with(CollectionId(5), REQUEST, None, Some(&acme), &[], None);
+    let payload = record.with_timestamp(TS);
+    assert_eq!(payload, golden);
+    let decoded = Record::decode(payload).unwrap();
+    assert_eq!(decoded.dropped_namespace(), Some(&acme));
 }
 
 #[test]
@@ -268,7 +280,7 @@ fn a_receipt_has_these_bytes() {
         first_key: 8,
         found: 9,
     });
-    let record = EncodedRecord::write_with(CollectionId(5), REQUEST, receipt, &[], None);
+    let record = EncodedRecord::write_with(CollectionId(5), REQUEST, receipt, None, &[], None);
     let bytes = record.with_timestamp(TS);
     assert!(bytes.ends_with(&[0x32, 13, 9, 7, 0, 0, 0, 0, 0, 0, 0, 0x10, 8, 0x18, 9]));
     assert!(matches!(Record::decode(bytes), Ok(Record::Write(it)) if it.receipt == receipt));
@@ -308,8 +320,14 @@ fn a_stored_encrypted_record_is_read() {
         first_key: 7,
         found: 8,
     };
-    let plain =
-        EncodedRecord::write_with(CollectionId(5), REQUEST, Some(receipt), &parts()[1..], None);
+    let plain = EncodedRecord::write_with(
+        CollectionId(5),
+        REQUEST,
+        Some(receipt),
+        None,
+        &parts()[1..],
+        None,
+    );
     let expect = Record::decode(plain.with_timestamp(TS)).unwrap();
     assert_eq!(decrypt(&golden).unwrap(), expect);
     let kept = EncryptedRecord::parse(&golden).unwrap().unwrap().receipt();

@@ -525,6 +525,9 @@ impl Replay<'_> {
                 _ if attempts == ATTEMPTS_MAX => return Err(failure),
                 Code::Conflict if self.conflicts != Conflicts::Overwrite => {
                     self.read_log(channel).await?;
+                    for pending in self.collections.values_mut() {
+                        pending.skip_dropped_namespaces();
+                    }
                     // The owner also refuses rows that lack a field which was added meanwhile.
                     if let Some(pending) = self.collections.get_mut(&id)
                         && let Some(meta) =

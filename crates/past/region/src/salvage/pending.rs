@@ -9,7 +9,8 @@ use holdfast_history::{Change, Rows};
 use holdfast_node_api::write::WriteRequest;
 use holdfast_proto::admin::AppliedCollection;
 use holdfast_types::{
-    ChannelId, Failure, FieldSchema, PartitionId, Pk, PkList, Timestamp, columns, counted,
+    ChannelId, Failure, FieldSchema, Namespace, PartitionId, Pk, PkList, Timestamp, columns,
+    counted,
 };
 use holdfast_wal::record::{Record, WritePart, WriteRecord};
 
@@ -53,6 +54,8 @@ pub(super) struct Pending {
     generated: HashMap<(u64, u64), GeneratedKeys>,
     /// The fields that only the primary has, until the report says that rows lack their values.
     only_here: Vec<FieldSchema>,
+    /// The namespaces that the primary has dropped since the fork, until their keys are left out.
+    dropped: HashSet<Namespace>,
     /// The channels on which a truncate or a restore has removed all rows from before the fork, and when.
     pub(super) emptied: BTreeMap<ChannelId, Timestamp>,
 }
@@ -66,6 +69,7 @@ impl Pending {
             imports,
             keys: HashMap::new(),
             generated: HashMap::new(),
+            dropped: HashSet::new(),
             emptied: BTreeMap::new(),
         }
     }
@@ -225,6 +229,11 @@ impl Pending {
         if change.truncates {
             self.skip(|_, _| true);
         }
+        if let Some(namespace) = change.dropped_namespace {
+            // Its keys are left out later, because a salvage with `--overwrite` may have followed.
+            self.dropped.insert(namespace.clone());
+            return Ok(());
+        }
         let client = request.map_or(0, |it| it.0);
         let salvaged = first_made(request);
         // What the former primary did to imported rows came after the import.
@@ -243,6 +252,29 @@ impl Pending {
             }
         }
         Ok(())
+    }
+
+    /// Leaves out the changes of the namespaces that [`Self::note_changed`] has seen dropped.
+    pub(super) fn skip_dropped_namespaces(&mut self) {
+        let dropped = std::mem::take(&mut self.dropped);
+        if dropped.is_empty() {
+            return;
+        }
+        let mut rows: BTreeMap<String, u64> = BTreeMap::new();
+        self.skip(|key, last| {
+            let namespace = Namespace::of_key(key).filter(|it| dropped.contains(it));
+            if let Some(namespace) = namespace.as_ref().filter(|_| last.partition.is_some()) {
+                *rows.entry(namespace.name().to_owned()).or_default() += 1;
+            }
+            namespace.is_some()
+        });
+        for (name, count) in rows {
+            let problem = format!(
+                "{} belonged to namespace {name}, which was dropped since: to get them, use --overwrite",
+                counted(count, "row")
+            );
+            add_problem(&mut self.report, problem);
+        }
     }
 
     /// The keys of the rows that the primary has, and when they were written.
@@ -354,8 +386,10 @@ impl Pending {
         Ok(())
     }
 
-    /// Leaves out the rows that were imported again, have expired, or have no partition.
+    /// Leaves out the rows that were imported again, have expired, or have lost their partition or
+    /// namespace.
     pub(super) fn skip_unwanted(&mut self, region: &Region) {
+        self.skip_dropped_namespaces();
         let imports = std::mem::take(&mut self.imports);
         let again = self.skip(|_, last| imports.is_completed(last.client));
         if again > 0 {

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::atomic::AtomicU64};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_meta::{
-    FormatLevel, Txn, claim_from, keys,
+    Txn, claim_from, keys,
     topology::{Freshness, Phase, Topology},
 };
 use holdfast_proto::admin as pb;
@@ -90,9 +90,6 @@ impl Seeder<'_> {
             manifests: seed.manifests.iter().map(|it| &it.manifest).collect(),
             shared: shared.collect(),
         };
-        if self.catalog.snapshot().format_level() == FormatLevel::V3 {
-            return self.truncate_archives(&seeding.shared).await;
-        }
         Timeline::begin(&**self.meta, self.store, &seeding).await
     }
 

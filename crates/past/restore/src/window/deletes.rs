@@ -40,7 +40,7 @@ pub(crate) struct DeletedKeys {
 struct Deleted {
     /// A timestamp at which the row was as the delete found it.
     moment: Timestamp,
-    /// Whether a later request has written or deleted the key.
+    /// Whether a later request has written or deleted the key, or dropped its namespace.
     is_superseded: bool,
 }
 
@@ -72,6 +72,13 @@ impl DeletedKeys {
         let count = deleted_keys(change);
         let is_during = change.ts <= self.id.last;
         let is_part = is_during && count > 0 && (count >= LARGE_KEYS) == self.id.is_large;
+        if let Some(namespace) = change.dropped_namespace.filter(|_| !is_part) {
+            // The record does not name the keys that were deleted already.
+            let keys = Pk::Str(namespace.prefix().into())..namespace.end();
+            for (_, deleted) in self.keys.range_mut(keys) {
+                deleted.is_superseded = true;
+            }
+        }
         for part in &change.parts {
             for key in part.keys(primary)?.iter().flat_map(PkList::iter) {
                 if is_during {

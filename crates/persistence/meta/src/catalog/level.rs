@@ -1,29 +1,16 @@
 //! Raises the format level of the store.
 
 use bytes::Bytes;
-use holdfast_types::{Code, CollectionSchema, Failure};
+use holdfast_types::{Code, Failure};
 
 use super::Catalog;
-use crate::{Expect, FormatLevel, MetaError, Txn, format_level::cluster_id_in, keys};
+use crate::{
+    Expect, FormatLevel, MetaError, Txn,
+    format_level::{cluster_id_in, defers_erasure},
+    keys,
+};
 
 impl Catalog {
-    /// Refuses a schema that the releases of the store's format level would misread.
-    ///
-    /// # Errors
-    /// `Unsupported`, with the command that raises the level.
-    pub fn check_level_allows(&self, schema: &CollectionSchema) -> Result<(), Failure> {
-        let level = self.snapshot().format_level();
-        if schema.has_namespaces() && level < FormatLevel::V4 {
-            return Err(Failure::new(
-                Code::Unsupported,
-                format!(
-                    "namespaces need format level 4, but this store is at level {level}: run `holdfast upgrade finish` first"
-                ),
-            ));
-        }
-        Ok(())
-    }
-
     /// Raises the store to a level, together with `txn`, whose conditions say that no older
     /// process is a member. Returns false when a condition failed, and true also when the store has
     /// that level already.
@@ -37,7 +24,8 @@ impl Catalog {
     pub async fn raise_format_level(&self, to: FormatLevel, txn: Txn) -> Result<bool, Failure> {
         let _ddl = self.take_turn(&self.ddl).await?;
         let stored = self.store.get(keys::FORMAT_LEVEL).await?;
-        let level = FormatLevel::decode(stored.as_ref().map(|stored| &stored.value))?;
+        let value = stored.as_ref().map(|stored| &stored.value);
+        let level = FormatLevel::decode(value)?;
         if let Some(stored) = stored.as_ref().filter(|_| level >= to) {
             self.wait_for_revision(stored.mod_revision).await?;
             return Ok(true);
@@ -49,7 +37,7 @@ impl Catalog {
             .expect_unchanged(keys::FORMAT_LEVEL, stored.as_ref())
             .expect_unchanged(keys::TIMELINE, timeline.as_ref())
             .expect_unchanged(keys::CLUSTER_ID, cluster.as_ref())
-            .put(keys::FORMAT_LEVEL, to.encode())
+            .put(keys::FORMAT_LEVEL, to.encode(defers_erasure(value)?))
             .put(keys::TIMELINE, number.unwrap_or(Bytes::from_static(b"0")));
         if let Some(cluster) = cluster {
             let id = cluster_id_in(&cluster.value);
@@ -67,7 +55,7 @@ impl Catalog {
         let _ddl = self.take_turn(&self.ddl).await?;
         let snapshot = self.snapshot();
         if snapshot.defaults().defers_erasure {
-            let value = snapshot.format_level().encode();
+            let value = snapshot.format_level().encode(false);
             self.commit(Txn::new().put(keys::FORMAT_LEVEL, value))
                 .await?;
         }
@@ -88,10 +76,11 @@ impl Catalog {
             ));
         }
         let _ddl = self.take_turn(&self.ddl).await?;
-        if level < self.snapshot().format_level() {
+        let snapshot = self.snapshot();
+        if level < snapshot.format_level() {
+            let value = level.encode(snapshot.defaults().defers_erasure);
             let txn = Txn::new().expect(keys::TOPOLOGY, Expect::Absent);
-            self.commit(txn.put(keys::FORMAT_LEVEL, level.encode()))
-                .await?;
+            self.commit(txn.put(keys::FORMAT_LEVEL, value)).await?;
         }
         Ok(())
     }

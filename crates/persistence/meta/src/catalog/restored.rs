@@ -168,7 +168,6 @@ impl Catalog {
         now: Timestamp,
     ) -> Result<PublishedCollection, Failure> {
         check_name(NameOf::Collection, &restored.meta.name)?;
-        self.check_level_allows(&restored.meta.schema)?;
         // The standby site may have come back since the files were written.
         self.wait_for_standby(restored.meta.id).await?;
         let _ddl = self.lock_names().await?;

@@ -67,7 +67,7 @@ impl CatalogSnapshot {
     #[must_use]
     pub fn defaults(&self) -> Defaults {
         Defaults {
-            divides_by_vector: self.format_level >= FormatLevel::V4,
+            divides_by_vector: true,
             defers_erasure: self.defers_erasure,
         }
     }

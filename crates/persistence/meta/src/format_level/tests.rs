@@ -19,15 +19,15 @@ async fn old_store() -> Arc<MemoryStore> {
     Arc::new(store_of_level_1().await)
 }
 
-fn level_five() -> Txn {
-    let value = envelope::seal(keys::FORMAT_LEVEL, &[5, 0, 0, 0, b'm', b'o', b'r', b'e']);
+fn unknown_level() -> Txn {
+    let value = envelope::seal(keys::FORMAT_LEVEL, &[99, 0, 0, 0, b'm', b'o', b'r', b'e']);
     Txn::new().put(keys::FORMAT_LEVEL, value)
 }
 
 #[test]
 fn the_bytes_of_level_two_stay() {
     let golden = Bytes::from_static(&GOLDEN);
-    assert_eq!(FormatLevel::V2.encode(), golden);
+    assert_eq!(FormatLevel::V2.encode(false), golden);
     assert_eq!(FormatLevel::decode(Some(&golden)).unwrap(), FormatLevel::V2);
     for cut in 0..golden.len() {
         let short = envelope::seal(keys::FORMAT_LEVEL, &[2, 0, 0][..cut.min(3)]);
@@ -87,10 +87,10 @@ async fn the_level_is_raised_only_if_the_conditions_hold() {
 async fn an_unknown_level_is_refused_and_nothing_changes() {
     let store = Arc::new(MemoryStore::new());
     drop(open(&store).await.unwrap());
-    store.txn(level_five()).await.map(drop).unwrap();
+    store.txn(unknown_level()).await.map(drop).unwrap();
     let before = store.range("").await.unwrap();
     let refused = open(&store).await.err().unwrap();
-    assert!(matches!(refused, MetaError::UnknownLevel(5)), "{refused}");
+    assert!(matches!(refused, MetaError::UnknownLevel(99)), "{refused}");
     assert_eq!(store.range("").await.unwrap(), before);
 }
 
@@ -100,11 +100,11 @@ async fn the_level_of_a_file_is_read_without_changing_it() {
     let path = dir.path().join("meta");
     let crashed = dir.path().join("crashed");
     let store = RedbStore::open(&path).await.unwrap();
-    store.txn(level_five()).await.map(drop).unwrap();
+    store.txn(unknown_level()).await.map(drop).unwrap();
     std::fs::copy(&path, &crashed).unwrap();
     let before = std::fs::read(&crashed).unwrap();
     let refused = RedbStore::peek_format_level(&crashed).await.unwrap_err();
-    assert!(matches!(refused, MetaError::UnknownLevel(5)), "{refused}");
+    assert!(matches!(refused, MetaError::UnknownLevel(99)), "{refused}");
     assert!(std::fs::read(&crashed).unwrap() == before);
 }
 
@@ -116,14 +116,14 @@ fn the_note_of_a_log_node_counts_only_for_the_start_that_wrote_it() {
         generation: 5,
     };
     let (key, value) = run.note();
-    let payload = [&[1; 16][..], &[5, 0, 0, 0, 0, 0, 0, 0], &[4, 0, 0, 0]].concat();
+    let payload = [&[1; 16][..], &[5, 0, 0, 0, 0, 0, 0, 0], &[5, 0, 0, 0]].concat();
     assert_eq!((&*key, &value[5..]), ("wal/level/a", &payload[..]));
     let notes = [Versioned {
         key,
         value,
         mod_revision: 1,
     }];
-    assert_eq!((run.level(&notes), run.level(&[])), (4, 1));
+    assert_eq!((run.level(&notes), run.level(&[])), (5, 1));
     let mut restarted = run;
     let mut other_disk = run;
     restarted.generation += 1;
@@ -133,18 +133,27 @@ fn the_note_of_a_log_node_counts_only_for_the_start_that_wrote_it() {
 
 #[tokio::test]
 async fn only_a_new_store_defers_erasure() {
-    let defaults = |catalog: &Catalog| {
-        let defaults = catalog.snapshot().defaults();
-        (defaults.divides_by_vector, defaults.defers_erasure)
-    };
+    let defers = |catalog: &Catalog| catalog.snapshot().defaults().defers_erasure;
     let new = open(&Arc::new(MemoryStore::new())).await.unwrap();
-    assert_eq!(defaults(&new), (true, true));
+    assert!(defers(&new));
     new.stop_deferring_erasure().await.unwrap();
-    assert_eq!(defaults(&new), (true, false));
+    assert!(!defers(&new));
 
     let old = open(&old_store().await).await.unwrap();
-    assert_eq!(defaults(&old), (false, false));
     let raised = old.raise_format_level(FormatLevel::V4, Txn::new()).await;
-    assert!(raised.unwrap());
-    assert_eq!(defaults(&old), (true, false));
+    assert!(raised.unwrap() && !defers(&old));
+}
+
+#[tokio::test]
+async fn a_change_of_the_level_keeps_the_deadline_for_erasure() {
+    let catalog = open(&Arc::new(MemoryStore::new())).await.unwrap();
+    let state = || {
+        let snapshot = catalog.snapshot();
+        (snapshot.format_level(), snapshot.defaults().defers_erasure)
+    };
+    catalog.adopt_format_level(FormatLevel::V4).await.unwrap();
+    assert_eq!(state(), (FormatLevel::V4, true));
+    let raising = catalog.raise_format_level(FormatLevel::V5, Txn::new());
+    assert!(raising.await.unwrap());
+    assert_eq!(state(), (FormatLevel::V5, true));
 }

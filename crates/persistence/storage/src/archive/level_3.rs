@@ -1,5 +1,5 @@
-//! Deletes lost records in place. Only format level 3 needs that, because its seedings begin no
-//! timeline.
+//! Deletes lost records in place. Only a second bucket needs that, if it has missed a seeding at
+//! format level 3, which began no timeline.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,7 @@
 //! Remembers in the metadata where the history begins. Without that, a history that was lost with its
 //! store could not be told from one that has just begun.
 
-use holdfast_meta::{FormatLevel, Txn, envelope};
+use holdfast_meta::{Txn, envelope};
 use holdfast_types::Timestamp;
 
 use super::History;
@@ -43,8 +43,7 @@ impl History {
             .noted_beginning()
             .await?
             .is_none_or(|noted| noted != oldest && oldest <= noted.max(wanted));
-        // Not at level 3: release 0.4.0 would trim the history without updating the key.
-        if !is_due || FormatLevel::of(self.manifests.meta()).await? == FormatLevel::V3 {
+        if !is_due {
             return Ok(());
         }
         let value = [self.timeline().await?.number, oldest.0]

@@ -47,8 +47,6 @@ pub(crate) async fn create(
         schema::read_default_in(field, &zone)?;
     }
     let sent = schema::to_domain(&sent)?;
-    // The proxy checks the level, because the coordinator may be of an earlier release.
-    proxy.catalog.check_level_allows(&sent)?;
     let mut schema = sent.clone();
     let creating = async {
         for field in &mut schema.fields {

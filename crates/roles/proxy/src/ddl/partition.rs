@@ -14,7 +14,7 @@ use crate::{
     namespaces::{Namespaces, as_partitions},
     resolve,
     session::Caller,
-    write::delete::delete_namespace,
+    write::drop_namespace::drop_namespace,
 };
 
 /// Reports an invalid partition operation as `SchemaForbids` if the collection has a partition key.
@@ -51,7 +51,7 @@ pub(crate) async fn drop(
     let name = resolve::target(caller, &request.db_name, &request.collection_name)?;
     if let Some(meta) = as_partitions::collection(proxy, &name, &request.partition_name) {
         let namespace = Namespace::new(&request.partition_name)?;
-        delete_namespace(proxy, &meta, &name.collection, namespace).await?;
+        drop_namespace(proxy, &meta, &name.collection, namespace).await?;
         return Ok(status::ok());
     }
     check_name(NameOf::Partition, &request.partition_name)?;

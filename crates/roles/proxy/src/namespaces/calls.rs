@@ -4,7 +4,7 @@ use holdfast_proto::{kv, milvus::milvus, status};
 use holdfast_types::{Failure, Namespace};
 
 use super::{Listing, Namespaces, PAGE_MAX, not_found};
-use crate::{Proxy, past, resolve, session::Caller, write::delete::delete_namespace};
+use crate::{Proxy, past, resolve, session::Caller, write::drop_namespace::drop_namespace};
 
 /// The size of a page if the request names none.
 const PAGE_DEFAULT: usize = 1_000;
@@ -33,7 +33,7 @@ pub(crate) async fn drop(
     let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
     resolve::check_has_namespaces(&meta)?;
     let namespace = Namespace::new(&request.namespace_name)?;
-    delete_namespace(proxy, &meta, &request.collection_name, namespace).await?;
+    drop_namespace(proxy, &meta, &request.collection_name, namespace).await?;
     Ok(milvus::DropNamespaceResponse {
         status: Some(status::ok()),
         namespace: Some(info(&request.collection_name, &request.namespace_name)),

@@ -39,7 +39,7 @@ use crate::{
 };
 
 /// Maximum number of rows that are found, and deleted as one event, at a time.
-const BATCH_ROWS_MAX: usize = 100_000;
+pub(super) const BATCH_ROWS_MAX: usize = 100_000;
 
 /// Deletes rows by key or filter.
 pub(crate) async fn delete(
@@ -136,31 +136,6 @@ pub(crate) async fn delete(
     })
 }
 
-/// Deletes all rows of a namespace. `name` is what the request calls the collection.
-pub(crate) async fn delete_namespace(
-    proxy: &Proxy,
-    meta: &Arc<CollectionMeta>,
-    name: &str,
-    namespace: Namespace,
-) -> Result<(), Failure> {
-    proxy
-        .admission
-        .limiter
-        .admit_write(meta, Limit::Delete, "", &())
-        .await?;
-    check_all_loaded(meta)?;
-    let delete = DeleteByFilter {
-        proxy,
-        meta,
-        partitions: None,
-        namespace: Some(namespace),
-        filter: Arc::new(Predicate::Const(true)),
-        batch_rows: BATCH_ROWS_MAX,
-    };
-    let writer = Writer::without_key(proxy, meta).by_name(name);
-    delete.run_once(&writer).await.map(drop)
-}
-
 /// The stored keys for a client's keys.
 fn to_stored(namespace: Option<&Namespace>, keys: PkList) -> PkList {
     match namespace {
@@ -236,7 +211,7 @@ struct DeleteProgress {
 }
 
 impl DeleteByFilter<'_> {
-    async fn run_once(&self, writer: &Writer<'_>) -> Result<Written, Failure> {
+    pub(super) async fn run_once(&self, writer: &Writer<'_>) -> Result<Written, Failure> {
         let work = async { self.run(writer).await.map(|(rows, ts)| (ts, rows)) };
         writer.unless_completed(Box::pin(work)).await
     }

@@ -224,7 +224,7 @@ impl<'w> Writer<'w> {
     }
 
     /// Writes the parts of each channel. Either all owners refuse an outdated name, or none does.
-    async fn on_each_channel<T, F: Future<Output = Result<T, Failure>>>(
+    pub(super) async fn on_each_channel<T, F: Future<Output = Result<T, Failure>>>(
         &self,
         parts: Vec<WritePart>,
         write: impl Fn(ChannelId, Option<ResolvedName>, Vec<WritePart>) -> F,

@@ -47,6 +47,7 @@ impl Channel {
         }
         let record = Record::Write(WriteRecord {
             receipt: None,
+            dropped_namespace: None,
             ts: Timestamp::ZERO,
             collection: NO_COLLECTION,
             request: None,

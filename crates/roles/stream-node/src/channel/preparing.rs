@@ -9,7 +9,9 @@ use holdfast_crypto::DataKey;
 use holdfast_meta::CollectionMeta;
 use holdfast_node_api::write::{Receipt, WriteAck, WritePart, WriteRequest};
 use holdfast_runtime::{MemoryBudget, MemoryKind, Reservation};
-use holdfast_types::{Code, Coded, CollectionId, Failure, PartitionId, PkList, ShardId, Timestamp};
+use holdfast_types::{
+    Code, Coded, CollectionId, Failure, Namespace, PartitionId, PkList, ShardId, Timestamp,
+};
 use holdfast_wal::record::{EncodedRecord, ImportRecord, Record, WriteRecord};
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -57,6 +59,7 @@ impl PreparedRecord {
         meta: &CollectionMeta,
         request: Option<(u64, u64)>,
         receipt: Option<Receipt>,
+        dropped_namespace: Option<Namespace>,
         mut parts: Vec<WritePart>,
         key: Option<&DataKey>,
         budget: &Arc<MemoryBudget>,
@@ -68,12 +71,15 @@ impl PreparedRecord {
             parts.retain(|part| part.rows.is_some() || part.deletes.is_some());
         }
         let encryption = key.map(|key| (key, meta.next_field_id));
-        let encoded = EncodedRecord::write_with(collection, request, receipt, &parts, encryption);
+        let dropped = dropped_namespace.as_ref();
+        let encoded =
+            EncodedRecord::write_with(collection, request, receipt, dropped, &parts, encryption);
         let record = Record::Write(WriteRecord {
             ts: Timestamp::ZERO,
             collection,
             request,
             receipt,
+            dropped_namespace,
             parts: parts.into_iter().map(WritePart::from).collect(),
         });
         let keys = row_keys(&record, Some(primary))?;
@@ -103,6 +109,16 @@ impl Channel {
         request: WriteRequest,
         receipt: Option<Receipt>,
     ) -> Result<WriteAck, Failure> {
+        self.write_with(request, receipt, None).await
+    }
+
+    /// Like [`Self::write`], for a write that may drop a namespace.
+    pub(crate) async fn write_with(
+        self: &Arc<Self>,
+        request: WriteRequest,
+        receipt: Option<Receipt>,
+        dropped: Option<Namespace>,
+    ) -> Result<WriteAck, Failure> {
         let started = self.node.components.clock.monotonic();
         let parts = &request.parts;
         let rows = parts.iter().filter_map(|p| p.rows.as_ref());
@@ -111,7 +127,7 @@ impl Channel {
         let deletes: usize = deletes.map(PkList::len).sum();
         let bytes = |p: &WritePart| write_bytes(p.rows.as_deref(), p.deletes.as_ref());
         let bytes: u64 = parts.iter().map(bytes).sum();
-        let result = self.write_reserved(request, receipt, bytes).await;
+        let result = self.write_reserved(request, receipt, dropped, bytes).await;
         match &result {
             Ok(_) => metrics::write_done(
                 rows,
@@ -127,6 +143,7 @@ impl Channel {
         self: &Arc<Self>,
         request: WriteRequest,
         receipt: Option<Receipt>,
+        dropped: Option<Namespace>,
         bytes: u64,
     ) -> Result<WriteAck, Failure> {
         let node = &self.node;
@@ -148,7 +165,8 @@ impl Channel {
         } = request;
         let owned_budget = Arc::clone(budget);
         let prepare = move || {
-            PreparedRecord::write(&meta, request, receipt, parts, key.as_ref(), &owned_budget)
+            let key = key.as_ref();
+            PreparedRecord::write(&meta, request, receipt, dropped, parts, key, &owned_budget)
         };
         let prepared = if bytes <= SMALL_WRITE_BYTES {
             prepare()
@@ -235,7 +253,7 @@ impl Channel {
     }
 
     /// Waits until another write of this size may be in flight to the log.
-    async fn permit(&self, bytes: u64) -> Result<OwnedSemaphorePermit, Failure> {
+    pub(super) async fn permit(&self, bytes: u64) -> Result<OwnedSemaphorePermit, Failure> {
         let max = self.node.options.inflight_bytes_max / PERMIT_BYTES;
         let permits = u32::try_from((bytes / PERMIT_BYTES).clamp(1, max)).unwrap_or(u32::MAX);
         let permit = Arc::clone(&self.inflight).acquire_many_owned(permits);
@@ -276,6 +294,7 @@ impl Channel {
             collection: shard.collection,
             request: None,
             receipt: None,
+            dropped_namespace: None,
             parts: vec![nothing.into()],
         });
         self.append_alone(record, encoded).await.map(drop)

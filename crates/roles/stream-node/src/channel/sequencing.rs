@@ -11,14 +11,18 @@ use std::{
 use bytes::Bytes;
 use holdfast_node_api::write::WriteAck;
 use holdfast_runtime::Reservation;
-use holdfast_types::{Code, Failure, Pk, PkList, Timestamp, columns};
+use holdfast_types::{Code, Failure, Namespace, Pk, PkList, Timestamp, columns};
 use holdfast_wal::{AppendDone, record::Record};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
-use super::{Channel, preparing::PreparedRecord};
+use super::{
+    Channel, PERMIT_BYTES,
+    holds::{HoldEnd, Holds},
+    preparing::PreparedRecord,
+};
 use crate::{
     channel_state::RowKeys,
-    recent_keys::{RecentKeys, all_rows_of},
+    recent_keys::{RecentKeys, all_rows_in, all_rows_of},
 };
 
 /// The state that orders a channel's writes, guarded by its lock.
@@ -27,6 +31,7 @@ pub(super) struct Sequencer {
     pub(super) issued: u64,
     /// Requests without an outcome yet, with their sequence numbers.
     pub(super) underway: HashMap<(u64, u64), u64>,
+    pub(super) holds: Holds,
     pub(super) queue: mpsc::UnboundedSender<Pending>,
     /// Why the channel takes no more writes.
     pub(super) failed: Option<Failure>,
@@ -70,6 +75,8 @@ enum Sequenced {
     Answered(Timestamp),
     /// The same request is in flight. Its outcome is known once this many records are decided.
     Underway(u64, Box<NewWrite>),
+    /// The write has rows of a namespace that is being dropped.
+    Held(HoldEnd, Box<NewWrite>),
 }
 
 impl Channel {
@@ -87,7 +94,7 @@ impl Channel {
             let (reply, answer) = oneshot::channel();
             let turn = self.turn.lock().await;
             self.writer.ready().await;
-            let looks_at_keys = write.unchanged_since.is_some() || self.is_tracking();
+            let looks_at_keys = write.unchanged_since.is_some() || self.looks_at_all_keys();
             let sequenced = if looks_at_keys && keys > KEYS_HERE_MAX {
                 let channel = Arc::clone(self);
                 let pool = &self.node.components.pool;
@@ -106,6 +113,14 @@ impl Channel {
                     drop(applied.wait_for(|a| a.sequence >= sequence).await);
                     write = *again;
                 }
+                Sequenced::Held(end, again) => {
+                    write = *again;
+                    // The drop and the writes of other namespaces may need the permits.
+                    let permits = write.permit.num_permits();
+                    drop(write.permit.split(permits));
+                    end.wait().await;
+                    write.permit = self.permit(permits as u64 * PERMIT_BYTES).await?;
+                }
             }
         };
         answer.await.unwrap_or_else(|_| Err(undecided()))
@@ -117,8 +132,10 @@ impl Channel {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn is_tracking(&self) -> bool {
-        self.lock_sequencer().recent.is_tracking()
+    /// Whether the critical section visits the keys of every write.
+    fn looks_at_all_keys(&self) -> bool {
+        let mut sequencer = self.lock_sequencer();
+        sequencer.recent.is_tracking() || sequencer.holds.is_any()
     }
 
     fn sequence_and_append(
@@ -143,6 +160,9 @@ impl Channel {
         }
         // Under the lock, so that no record follows a timestamp that is closed after a handover.
         self.check_writable()?;
+        if let Some(end) = sequencer.holds.delaying(&write.prepared) {
+            return Ok(Sequenced::Held(end, Box::new(write)));
+        }
         if let Some(since) = write.unchanged_since {
             self.check_unchanged(sequencer, &write.prepared, since)?;
             self.check_has_all_fields(&write.prepared.record)?;
@@ -155,6 +175,9 @@ impl Channel {
             if let Record::Truncate { collection, .. } = &write.prepared.record {
                 sequencer.recent.record(&all_rows_of(*collection), ts);
             }
+            if let Some(namespace) = write.prepared.record.dropped_namespace() {
+                sequencer.recent.record(&all_rows_in(namespace), ts);
+            }
             sequencer.recent.account();
         }
         self.queue(sequencer, write, ts, reply)?;
@@ -165,7 +188,8 @@ impl Channel {
         Ok(Sequenced::Queued)
     }
 
-    /// Refuses a write if one of its keys was written, or its collection truncated, after `since`.
+    /// Refuses a write if one of its keys was written, its namespace dropped, or its collection
+    /// truncated, after `since`.
     fn check_unchanged(
         &self,
         sequencer: &mut Sequencer,
@@ -181,8 +205,11 @@ impl Channel {
             &write.record,
             Record::Write(record) if has_changed(&all_rows_of(record.collection))
         );
+        let may_be_dropped =
+            |key: &Pk| Namespace::of_key(key).is_some_and(|it| has_changed(&all_rows_in(&it)));
         let mut keys = write.written_keys().flat_map(PkList::iter);
-        let Some(mut key) = keys.find(|key| may_be_truncated || has_changed(key)) else {
+        let changed = keys.find(|key| may_be_truncated || has_changed(key) || may_be_dropped(key));
+        let Some(mut key) = changed else {
             return Ok(());
         };
         let snapshot = self.node.components.catalog.snapshot();

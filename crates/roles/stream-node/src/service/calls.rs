@@ -25,8 +25,8 @@ use holdfast_scan::{CancelOnDrop, Summarizer};
 use holdfast_segment::{Groups, Summary, TopRows};
 use holdfast_storage::encode_manifest;
 use holdfast_types::{
-    ChannelId, Code, CollectionId, Failure, Lsn, ManifestVersion, PartitionId, PkList, SegmentId,
-    ShardId, Timestamp,
+    ChannelId, Code, CollectionId, Failure, Lsn, ManifestVersion, Namespace, PartitionId, PkList,
+    SegmentId, ShardId, Timestamp,
 };
 
 use super::{StreamNodeService, writes::can_hold};
@@ -70,14 +70,15 @@ impl StreamNode for StreamNodeService {
             let ack = owned.write_with_room(request, write).await?;
             owned.channel.acknowledge(term, ack).await
         };
-        let stopping = self.shutdown.token();
-        let written = self
-            .shutdown
-            .spawn(stopping.run_until_cancelled_owned(writing));
-        written.await.ok().flatten().unwrap_or_else(|| {
-            let problem = "the server stopped before the write was decided";
-            Err(Failure::new(Code::OutcomeUnknown, problem))
-        })
+        self.run_to_its_end(writing).await
+    }
+
+    async fn drop_namespace(
+        &self,
+        request: WriteRequest,
+        namespace: Namespace,
+    ) -> Result<WriteAck, Failure> {
+        self.drop_namespace_in_shards(request, namespace).await
     }
 
     async fn read_point(&self, shards: Shards, guarantee: Guarantee) -> Result<ReadPoint, Failure> {

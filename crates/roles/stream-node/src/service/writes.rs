@@ -24,25 +24,7 @@ impl StreamNodeService {
     ) -> Result<WriteAck, Failure> {
         let known = |meta: &CollectionMeta| can_hold(meta, &request);
         let meta = self.meta(request.collection, known).await?;
-        let Some(first) = request.parts.first() else {
-            return Err(Failure::invalid("a write without any part"));
-        };
-        let owned = self.channel_of(&meta, first.shard)?;
-        let mut shards: Vec<u32> = request.parts.iter().map(|p| p.shard).collect();
-        shards.sort_unstable();
-        shards.dedup();
-        if shards
-            .iter()
-            .any(|&s| meta.shards.get(s as usize) != Some(&owned.channel.id))
-        {
-            return Err(Failure::invalid(
-                "all parts of a write must be on one channel",
-            ));
-        }
-        if let Some(ResolvedName { database, name }) = &request.name {
-            self.current_names(&owned)?
-                .require_name(meta.id, *database, name)?;
-        }
+        let (owned, shards) = self.target_of(&meta, &request)?;
         let term = owned.channel.admit().await?;
         let ack = owned
             .write_with_room(request, |request| owned.channel.write(request, receipt))
@@ -62,6 +44,50 @@ impl StreamNodeService {
             owned.full.notify_one();
         }
         owned.channel.acknowledge(term, ack).await
+    }
+
+    /// The channel and the shards of a write. Refuses it if the collection has lost the name by which
+    /// it was found.
+    pub(super) fn target_of(
+        &self,
+        meta: &CollectionMeta,
+        request: &WriteRequest,
+    ) -> Result<(Arc<OwnedChannel>, Vec<u32>), Failure> {
+        let Some(first) = request.parts.first() else {
+            return Err(Failure::invalid("a write without any part"));
+        };
+        let owned = self.channel_of(meta, first.shard)?;
+        let mut shards: Vec<u32> = request.parts.iter().map(|p| p.shard).collect();
+        shards.sort_unstable();
+        shards.dedup();
+        if shards
+            .iter()
+            .any(|&s| meta.shards.get(s as usize) != Some(&owned.channel.id))
+        {
+            return Err(Failure::invalid(
+                "all parts of a write must be on one channel",
+            ));
+        }
+        if let Some(ResolvedName { database, name }) = &request.name {
+            self.current_names(&owned)?
+                .require_name(meta.id, *database, name)?;
+        }
+        Ok((owned, shards))
+    }
+
+    /// Runs a write in a separate task, so that it goes on if its caller disconnects.
+    pub(super) async fn run_to_its_end(
+        &self,
+        writing: impl Future<Output = Result<WriteAck, Failure>> + Send + 'static,
+    ) -> Result<WriteAck, Failure> {
+        let stopping = self.shutdown.token();
+        let written = self
+            .shutdown
+            .spawn(stopping.run_until_cancelled_owned(writing));
+        written.await.ok().flatten().unwrap_or_else(|| {
+            let problem = "the server stopped before the write was decided";
+            Err(Failure::new(Code::OutcomeUnknown, problem))
+        })
     }
 
     /// Returns this node's catalog, provided that it has every move of a name that was acknowledged
