@@ -13,8 +13,8 @@ use std::{
 
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_meta::{
-    Catalog, CollectionMeta, CollectionState, FormatLevel, IndexMeta, LoadSpec, PartitionMeta,
-    SegmentIndex, band_above_keys,
+    Catalog, CollectionMeta, CollectionState, IndexMeta, LoadSpec, PartitionMeta, SegmentIndex,
+    band_above_keys,
 };
 use holdfast_storage::{
     IndexEntry, Manifest, Manifests, NextManifest, ObjectInfo, ObjectPath, SegmentEntry, Store,
@@ -301,7 +301,6 @@ impl RestoreTarget {
         placement: &Placement,
     ) -> Result<CollectionMeta, Failure> {
         let meta = source.meta;
-        check_level(source, self.catalog.snapshot().format_level())?;
         // A generated key that already exists in the collection would overwrite its row.
         let generates_keys = meta.moment.is_none() && meta.schema.fields.iter().any(|f| f.auto_id);
         let floor = if generates_keys {
@@ -578,28 +577,6 @@ impl NewIds {
 
 fn restoring(meta: &CollectionMeta, failure: Failure) -> Failure {
     failure.within(format_args!("restoring collection {}", meta.name))
-}
-
-/// Refuses a collection whose formats may not be written to a store of this level.
-fn check_level(source: Source<'_>, level: FormatLevel) -> Result<(), Failure> {
-    if level >= FormatLevel::V4 {
-        return Ok(());
-    }
-    let what = if source.meta.schema.has_namespaces() {
-        "namespaces"
-    } else if source
-        .manifests
-        .iter()
-        .flatten()
-        .any(Manifest::has_placed_segments)
-    {
-        "segments that are divided by vector"
-    } else {
-        return Ok(());
-    };
-    Err(Failure::invalid(format!(
-        "it has {what}, which need format level 4, and this store has level {level}: run `holdfast upgrade finish` first"
-    )))
 }
 
 /// Names the objects of a segment after its ids, and returns what has to be copied for that.
