@@ -20,6 +20,8 @@ enum Problem {
     NoHistory,
     /// The new primary has dropped this partition.
     DroppedPartition(String),
+    /// The new primary has dropped this namespace. That excuses no row, because the model deletes them all.
+    DroppedNamespace(String),
     /// The recovery window does not tell whether the new primary has dropped this partition.
     UncertainPartition(String),
     /// An import had not ended, so none of its rows were acknowledged.
@@ -42,6 +44,10 @@ impl Problem {
             } else {
                 Self::UncertainPartition(name.to_owned())
             });
+        }
+        if let Some((_, rest)) = text.split_once(" belonged to namespace ") {
+            let (name, _) = rest.split_once(", which was dropped since")?;
+            return Some(Self::DroppedNamespace(name.to_owned()));
         }
         let known = [
             ("it was dropped since", Self::Dropped),
@@ -86,6 +92,7 @@ impl Problem {
             Self::NameTaken => is_replaced,
             Self::NoHistory | Self::UncertainPartition(_) => lacks_history,
             Self::DroppedPartition(name) => is_dropped(name),
+            Self::DroppedNamespace(name) => cx.model.may_be_dropped(name),
             Self::UnfinishedImport => cx.history.has_counted("Import"),
             Self::AliasTaken => is_replaced || cx.history.has_counted("AlterAlias"),
             // Without the history, what the new primary has added looks like a lost drop.

@@ -28,6 +28,7 @@ async fn drop_namespace(cx: Context) -> Done {
     let keys = cx.all_keys_in(&table, number)?;
     let namespace_name = rows::namespace_name(number).unwrap_or_default();
     client.note(format_args!("drops {namespace_name} of {table}"));
+    cx.model.note_drop(namespace_name.clone());
     let write = cx.model.begin_rows(&table, &keys, None, &[]);
     let request = request!(DropNamespaceRequest for table { namespace_name });
     client.end(write, client.call::<()>("DropNamespace", request).await)?;
