@@ -9,6 +9,7 @@ use holdfast_admin::{
 };
 use holdfast_client::server::{Collection, Server};
 use holdfast_meta::DEFAULT_DATABASE;
+use holdfast_types::shell::operand;
 use serde_json::{Value, json};
 
 use crate::cli::{RemoteFlags, split_collection};
@@ -206,7 +207,8 @@ pub(crate) async fn drop_collection(
         format!("{:#}\n", json!({ "dropped": collection }))
     } else {
         format!(
-            "Dropped {collection}. Within the recovery window, this brings it back: holdfast restore dropped {collection}\n"
+            "Dropped {collection}. Within the recovery window, this brings it back: holdfast restore dropped {}\n",
+            operand(collection)
         )
     })
 }

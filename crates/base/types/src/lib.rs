@@ -20,6 +20,7 @@
 //! | [`pinned_segments`] | segments that an operator has placed on certain nodes        |
 //! | [`limits`]          | the limits that every input is checked against               |
 //! | [`plural`]          | a number with its noun, for messages                         |
+//! | [`shell`]           | values in printed commands                                   |
 //! | [`name`]            | the characters that names may contain                        |
 //! | [`failure`]         | what went wrong, in terms of what the caller can do about it |
 //! | [`backup`]          | ids of deletes, and the progress of a backup task            |
@@ -42,6 +43,7 @@ pub mod query_vector;
 pub mod resource_group;
 pub mod schema;
 pub mod sector;
+pub mod shell;
 pub mod time;
 pub mod timestamptz;
 pub mod ttl;

@@ -8,7 +8,7 @@ use holdfast_admin::text::Table;
 use holdfast_admin::text::status::print_damaged;
 use holdfast_admin::wal::DamagedLog;
 use holdfast_proto::admin::{self as pb, method};
-use holdfast_types::counted;
+use holdfast_types::{counted, shell::operand};
 use serde_json::Value;
 
 use super::{Answer, cell, list};
@@ -63,7 +63,8 @@ pub(super) async fn run(
             match list(&json["needed_by"]).len() {
                 _ if cancel => format!("{node} gets new segments again\n"),
                 0 => format!(
-                    "{node} is not needed any more: stop it, then run holdfast ctl wal forget {node}\n"
+                    "{node} is not needed any more: stop it, then run holdfast ctl wal forget {}\n",
+                    operand(&node)
                 ),
                 n => format!(
                     "{node} gets no new segments; it still has a needed copy of {}\n",

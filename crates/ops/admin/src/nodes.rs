@@ -11,7 +11,7 @@ use holdfast_members::{Member, MemberRole, Members, OperatorOverrides, Owners, o
 use holdfast_meta::{MetaStore, Txn};
 use holdfast_proto::admin::DrainNode;
 use holdfast_stream_node::balance_channels;
-use holdfast_types::ChannelId;
+use holdfast_types::{ChannelId, shell::operand};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -148,7 +148,8 @@ fn check_drainable(
 ) -> anyhow::Result<()> {
     let Some(member) = members.iter().find(|member| &*member.node == node) else {
         bail!(
-            "there is no node {node}: holdfast ctl status lists them; for a log-node: holdfast ctl wal drain {node}"
+            "there is no node {node}: holdfast ctl status lists them; for a log-node: holdfast ctl wal drain {}",
+            operand(node)
         );
     };
     let roles = [
@@ -193,7 +194,8 @@ pub async fn move_channel(
     );
     ensure!(
         !overrides.drained.contains(node),
-        "{node} is drained: holdfast ctl drain {node} --cancel gives it work again"
+        "{node} is drained: holdfast ctl drain --cancel {} gives it work again",
+        operand(node)
     );
     ensure!(
         named.is_some_and(|member| !member.leaving),

@@ -243,7 +243,7 @@ async fn keep_encrypted(
             return Ok(());
         }
     }
-    let name = &target.database;
+    let name = holdfast_types::shell::operand(&target.database);
     ensure!(
         find(of_target, "cipher.enabled").is_some(),
         "it is encrypted at the source, and not at the target: run `holdfast keys encrypt {name}` there, or set its property cipher.enabled=false, and copy again"

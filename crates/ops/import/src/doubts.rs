@@ -3,7 +3,7 @@
 
 use anyhow::{bail, ensure};
 use holdfast_row_files::{Cell, vector_as_json};
-use holdfast_types::{CollectionSchema, DataType};
+use holdfast_types::{CollectionSchema, DataType, shell::option};
 
 use crate::{
     Options,
@@ -91,6 +91,7 @@ pub(crate) fn check(
         if named.iter().all(|(_, it)| *it != name) && *name == profile.columns[0].name {
             check_header(column, &files.groups[0].name)?;
         }
+        let with_type = |kind: &str| option("--type", &format!("{name}={kind}"));
         if field.data_type.is_dense_vector() {
             if let Some(file) = files
                 .groups
@@ -98,8 +99,9 @@ pub(crate) fn check(
                 .find(|it| it.rows > 0 && !it.columns.contains(name))
             {
                 bail!(
-                    "file {} has no column {name:?}, so a search would not find its rows. Leave the file out, or confirm the column with --type {name}=float_vector",
-                    file.name
+                    "file {} has no column {name:?}, so a search would not find its rows. Leave the file out, or confirm the column with {}",
+                    file.name,
+                    with_type("float_vector")
                 );
             }
             if let lacking @ 1.. = profile.rows.saturating_sub(column.values()) {
@@ -109,14 +111,20 @@ pub(crate) fn check(
         let has_lists = column.kinds.keys().any(|it| it.is_list()) && column.length_max > 1;
         ensure!(
             has_dense_vectors || !has_lists || !suggests_vectors(name),
-            "column {name:?} is named like a vector, but not all its values are lists of numbers. --type {name}=float_vector shows the first that is not, and --type {name}=json keeps them as they are"
+            "column {name:?} is named like a vector, but not all its values are lists of numbers. {} shows the first that is not, and {} keeps them as they are",
+            with_type("float_vector"),
+            with_type("json")
         );
         match column.vector_path.as_deref().filter(|_| !has_dense_vectors) {
             Some("") => bail!(
-                "column {name:?} has texts that look like vectors. Decide with --type {name}=float_vector or --type {name}=varchar"
+                "column {name:?} has texts that look like vectors. Decide with {} or {}",
+                with_type("float_vector"),
+                with_type("varchar")
             ),
             Some(path) => bail!(
-                "column {name:?} has vectors inside. Take them out of a JSON file with --column embedding={name}{path}, or leave them there with --type {name}=json"
+                "column {name:?} has vectors inside. Take them out of a JSON file with {}, or leave them there with {}",
+                option("--column", &format!("embedding={name}{path}")),
+                with_type("json")
             ),
             None => {}
         }
@@ -127,7 +135,7 @@ pub(crate) fn check(
                 Doubt::Json if column.has_literal_strings() => continue,
                 Doubt::Json if field.data_type == DataType::Json => format!("In column {name:?}, a string such as {example} is read as the JSON that it spells."),
                 Doubt::Json if example.text == "null" => continue,
-                Doubt::Json => format!("Column {name:?} stays text, although {example} is JSON. --type {name}=json lets filters read it."),
+                Doubt::Json => format!("Column {name:?} stays text, although {example} is JSON. {} lets filters read it.", with_type("json")),
             });
         }
     }

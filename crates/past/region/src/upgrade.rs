@@ -5,7 +5,7 @@ use std::time::Duration;
 use holdfast_meta::{FormatLevel, topology::Site};
 use holdfast_proto::admin::{UpgradeRequest, UpgradeStatus, upgrade_client::UpgradeClient};
 use holdfast_sites::failure_of;
-use holdfast_types::{Code, Failure};
+use holdfast_types::{Code, Failure, shell::operand};
 use tokio::time::timeout;
 
 use crate::Region;
@@ -88,8 +88,9 @@ impl Region {
             Err(_) => format!("{} does not answer", site.address),
         };
         let problem = format!(
-            "the upgrade needs site {0} ({why}): repeat the command when it is back, or after `holdfast region remove {0}`",
-            site.name
+            "the upgrade needs site {} ({why}): repeat the command when it is back, or after `holdfast region remove {}`",
+            site.name,
+            operand(&site.name)
         );
         Err(Failure::new(Code::Conflict, problem))
     }

@@ -13,6 +13,7 @@ use holdfast_types::{
     Timestamp,
     backup::{BackupProgress, Logins},
     counted,
+    shell::{operand, option},
 };
 use serde_json::json;
 
@@ -198,7 +199,8 @@ fn restored(collection: &RestoredCollection) -> String {
             database => format!("{database}.{name}"),
         };
         text += &format!(
-            "  what it was before is kept as {previous}; `holdfast restore undo {whole}` brings it back\n"
+            "  what it was before is kept as {previous}; `holdfast restore undo {}` brings it back\n",
+            operand(&whole)
         );
     }
     text
@@ -217,21 +219,27 @@ fn restored_rows(restore: &RestoreRows, rows: RestoredRows) -> String {
 
 fn restored_namespace(restore: &RestoreNamespace, rows: RestoredRows) -> String {
     let collection = format!("{}.{}", restore.database, restore.collection);
-    // The name is quoted for a shell.
-    let namespace = format!("'{}'", restore.namespace.replace('\'', r"'\''"));
+    let namespace = &restore.namespace;
     let from = match &restore.from {
         Some(EarlierState::At(at)) => format!("at {}", utc(*at)),
         Some(EarlierState::Backup(backup)) => format!("in backup {}", backup.name),
         None => String::new(),
     };
     let mut text = format!(
-        "namespace {namespace} of {collection} had {} {from}\n{}",
+        "namespace '{namespace}' of {collection} had {} {from}\n{}",
         counted(rows.deleted + rows.changed + rows.unchanged, "row"),
         row_counts(rows, restore.is_dry_run)
     );
     if let Some(at) = rows.undo_at {
+        // After an operand that begins with a dash, the user could not append flags such as --server.
+        let namespace = if namespace.starts_with('-') {
+            option("--namespace", namespace)
+        } else {
+            operand(namespace)
+        };
         text += &format!(
-            "within the recovery window, this undoes it: holdfast restore namespace {collection} {namespace} --at {}\n",
+            "within the recovery window, this undoes it: holdfast restore namespace {} {namespace} --at {}\n",
+            operand(&collection),
             utc(at)
         );
     }
@@ -314,8 +322,9 @@ fn history(name: &str, History { from, to, events }: &History) -> String {
         if let Some(id) = event.delete() {
             text += std::mem::take(&mut heading);
             text += &format!(
-                "  {}  holdfast restore rows {name} --undo-delete {id}\n",
-                utc(event.timestamp)
+                "  {}  holdfast restore rows {} --undo-delete {id}\n",
+                utc(event.timestamp),
+                operand(name)
             );
         }
     }

@@ -3,7 +3,7 @@
 use anyhow::{Context, bail, ensure};
 use holdfast_meta::{Txn, TxnOutcome};
 use holdfast_quorum_wal::survey::ask_node;
-use holdfast_types::counted;
+use holdfast_types::{counted, shell::operand};
 use holdfast_wal_protocol::meta::{NodeRegistration, NodeState, node_key, retired_key};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -36,9 +36,10 @@ pub async fn forget(client: &ClusterClient, name: &str) -> anyhow::Result<Forgot
         let needed = needed_by(store, node.storage).await?;
         ensure!(
             needed.is_empty(),
-            "{name} has a needed copy of {}: start it again and drain it (holdfast ctl wal drain {name}), or, if \
-             its disk is lost for good, give that up (holdfast ctl wal give-up {name})",
-            counted(needed.len(), "segment")
+            "{name} has a needed copy of {}: start it again and drain it (holdfast ctl wal drain {word}), or, if \
+             its disk is lost for good, give that up (holdfast ctl wal give-up {word})",
+            counted(needed.len(), "segment"),
+            word = operand(name)
         );
         // The disk stays on record so that an old copy of it can be recognised. It may join again
         // unless it failed or lost data.

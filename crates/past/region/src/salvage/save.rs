@@ -22,7 +22,9 @@ use holdfast_storage::{
     imported::is_import,
     salvage::Salvages,
 };
-use holdfast_types::{ChannelId, Code, CollectionId, Epoch, Failure, Lsn, Timestamp};
+use holdfast_types::{
+    ChannelId, Code, CollectionId, Epoch, Failure, Lsn, Timestamp, shell::operand,
+};
 use holdfast_wal::{
     WalError,
     record::{
@@ -92,7 +94,8 @@ impl Region {
                 Code::Unavailable,
                 format!(
                     "salvage {id} lacks records that are older than the archive, so this site stays fenced with its rows: \
-                     read what you need from it with the consistency level Eventually, then run holdfast region salvage discard {id}"
+                     read what you need from it with the consistency level Eventually, then run holdfast region salvage discard {}",
+                    operand(&id)
                 ),
             ));
         }

@@ -9,7 +9,7 @@ use holdfast_meta::{
     keyring::{CIPHER_ENABLED, CIPHER_KEY, is_cipher_property},
 };
 use holdfast_proto::backup::{BackupReport, BackupScope, Restore};
-use holdfast_types::{Code, Failure};
+use holdfast_types::{Code, Failure, shell::operand};
 
 use super::restore::Selected;
 use crate::RestoreService;
@@ -68,7 +68,8 @@ impl RestoreService {
             && !snapshot.database(to).is_ok_and(|it| it.is_encrypted())
         {
             return Err(Failure::invalid(format!(
-                "its rows are encrypted, and database {to} is not: choose another database, or run `holdfast keys encrypt {to}` first"
+                "its rows are encrypted, and database {to} is not: choose another database, or run `holdfast keys encrypt {}` first",
+                operand(to)
             )));
         }
         Ok(())

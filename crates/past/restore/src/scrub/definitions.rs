@@ -9,7 +9,7 @@ use holdfast_storage::{
     history::{Entry, Kind},
     mirror::Position,
 };
-use holdfast_types::{Code, Failure};
+use holdfast_types::{Code, Failure, shell::operand};
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -89,7 +89,8 @@ impl Pass<'_> {
                     // The salvage may have been discarded meanwhile.
                     if salvages.ids().await?.contains(&id) {
                         let problem = format!(
-                            "salvage {id} can't be applied: {damage}; put the object back from a copy, or run `holdfast region salvage discard {id}`"
+                            "salvage {id} can't be applied: {damage}; put the object back from a copy, or run `holdfast region salvage discard {}`",
+                            operand(&id)
                         );
                         self.note_other(&self.first, format!("salvage/{id}"), problem, None)
                             .await;
