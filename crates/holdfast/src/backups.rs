@@ -144,6 +144,7 @@ pub(crate) async fn restore(
         RestoreCommand::Namespace {
             collection,
             namespace,
+            named,
             from,
             at,
             dry_run,
@@ -155,7 +156,7 @@ pub(crate) async fn restore(
             BackupTask::RestoreNamespace(RestoreNamespace {
                 database,
                 collection,
-                namespace,
+                namespace: namespace.or(named).context("name a namespace")?,
                 from: Some(from.context("a restore takes either --from or --at")?),
                 is_dry_run: dry_run,
                 bytes_per_second: None,

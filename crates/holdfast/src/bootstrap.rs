@@ -6,7 +6,7 @@ use anyhow::{anyhow, bail};
 use holdfast_recovery::bootstrap::{self, FromBackup, InEtcd, Intent, Summary, Ties};
 use holdfast_settings::{Config, Kind, Sources};
 use holdfast_storage::mirror::bootstrap::Completeness;
-use holdfast_types::counted;
+use holdfast_types::{counted, shell::option};
 
 use crate::cli::{BootstrapFlags, parse_backup};
 
@@ -186,10 +186,10 @@ fn start_command(config: &Config, flags: &BootstrapFlags) -> String {
     let file = flags
         .config
         .as_ref()
-        .map(|file| format!(" --config {}", file.display()));
+        .map(|file| format!(" {}", option("--config", &file.to_string_lossy())));
     format!(
-        "holdfast standalone --data-dir {}{}",
-        config.data_dir.display(),
+        "holdfast standalone {}{}",
+        option("--data-dir", &config.data_dir.to_string_lossy()),
         file.unwrap_or_default()
     )
 }

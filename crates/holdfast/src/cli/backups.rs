@@ -282,7 +282,11 @@ pub(crate) enum RestoreCommand {
         #[arg(value_name = "[DATABASE.]COLLECTION", value_parser = parse_collection)]
         collection: BackupScope,
         /// The namespace, which may be dropped.
-        namespace: String,
+        #[arg(required_unless_present = "named")]
+        namespace: Option<String>,
+        /// The same, also for a name that begins with a dash: --namespace=-name.
+        #[arg(long = "namespace", value_name = "NAME", conflicts_with = "namespace")]
+        named: Option<String>,
         #[arg(long, value_name = BACKUP, help = BACKUP_HELP, value_parser = parse_backup, required_unless_present = "at")]
         from: Option<BackupName>,
         /// Instead of a backup, a moment: 2027-01-05T10:31:07.250Z, or '10 minutes ago'.
