@@ -12,7 +12,9 @@ use holdfast_history::{Change, Decoder};
 use holdfast_meta::{CollectionMeta, differences};
 use holdfast_proto::backup::{BackupReport, History, HistoryEvent};
 use holdfast_storage::history::{Entry, Kind, Subject};
-use holdfast_types::{ChannelId, Code, CollectionId, Failure, Timestamp, backup::DeleteId};
+use holdfast_types::{
+    ChannelId, Code, CollectionId, Failure, Timestamp, backup::DeleteId, shell::operand,
+};
 
 use super::{
     deletes::{LARGE_KEYS, deleted_keys},
@@ -271,9 +273,10 @@ impl RestoreService {
                 .await
             {
                 Ok(from) if from <= old.until => Some(format!(
-                    "an earlier collection {name} was dropped at {}, and its moments from {} on are kept: `holdfast restore dropped {database}.{name} --as NAME` brings it back",
+                    "an earlier collection {name} was dropped at {}, and its moments from {} on are kept: `holdfast restore dropped {} --as NAME` brings it back",
                     old.until.to_utc(),
-                    from.to_utc()
+                    from.to_utc(),
+                    operand(&format!("{database}.{name}"))
                 )),
                 Err(failure) if !concerns_one(&failure) => return Err(failure),
                 Ok(_) | Err(_) => None,

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use holdfast_crypto::KeyringId;
-use holdfast_types::{Code, DatabaseId, Failure};
+use holdfast_types::{Code, DatabaseId, Failure, shell::operand};
 
 use super::{ATTEMPTS_MAX, Catalog, changed_too_often, put};
 use crate::{
@@ -161,7 +161,8 @@ impl Catalog {
             let stored = self.read::<Keyring>(&key).await?;
             let Some((old, version)) = stored.filter(|(it, _)| it.current.is_some()) else {
                 return Err(Failure::invalid(format!(
-                    "database {name} is not encrypted: run `holdfast keys encrypt {name}`"
+                    "database {name} is not encrypted: run `holdfast keys encrypt {}`",
+                    operand(name)
                 )));
             };
             if self
