@@ -1,6 +1,7 @@
 """`holdfast export`: pandas reads its files, and an import takes them back unchanged."""
 
 import json
+import re
 import subprocess
 from contextlib import closing
 
@@ -126,6 +127,33 @@ def test_a_dynamic_key_that_became_a_field_is_kept(exports, form):
     completed(start(f"{name}_twin", exports.run(name, exports.folder / f"{name}.{form}")["file"]))
     assert exports.rows(f"{name}_twin") == exports.rows(name)
     assert [row["id"] for row in client.query(f"{name}_twin", filter='$meta["year"] == "unknown"')] == [1]
+
+
+def test_texts_from_before_a_lower_max_length_are_imported(exports, tmp_path):
+    client, text = exports.client, "ë" * 20
+    chunk = client.create_struct_field_schema().add_field("text", DataType.VARCHAR, max_length=99)
+    schema = client.create_schema().add_field("id", DataType.INT64, is_primary=True)
+    schema.add_field("vector", DataType.FLOAT_VECTOR, dim=2)
+    for name in ("title", "short"):
+        schema.add_field(name, DataType.VARCHAR, max_length=99)
+    schema.add_field("tags", DataType.ARRAY, element_type=DataType.VARCHAR, max_capacity=2, max_length=99)
+    schema.add_field("chunks", DataType.ARRAY, element_type=DataType.STRUCT, struct_schema=chunk, max_capacity=2)
+    index = client.prepare_index_params("vector", metric_type="L2")
+    client.create_collection("lowered", schema=schema, index_params=index, consistency_level="Strong")
+    texts = {"title": text, "short": "a", "tags": ["a", text], "chunks": [{"text": text}]}
+    client.insert("lowered", [{"id": 1, "vector": [0, 1], **texts}])
+    for field in ("title", "short", "tags", "chunks[text]"):
+        client.alter_collection_field("lowered", field, {"max_length": 5})
+    file = exports.run("lowered", tmp_path / "lowered.parquet")["file"]
+
+    (token := tmp_path / "token").write_text(f"root:{PASSWORD}")
+    command = ("import", file, "--token-file", str(token), "--collection")
+    output = Operator(exports.server, None).run(*command, "raised")
+    assert re.findall(r"Field (\S+) gets the max_length 40 instead of 5", output) == ["title", "tags", "chunks[text]"]
+    imported = client.query("raised", "id == 1", ["*"], consistency_level="Strong")
+    assert list(imported) == exports.rows("lowered")
+    with pytest.raises(RuntimeError, match="raise the max_length"):
+        Operator(exports.server, None).run(*command, "lowered")
 
 
 def test_rows_are_chosen_and_never_left_out_in_silence(exports, tmp_path):

@@ -149,7 +149,15 @@ impl Rows<'_> {
         );
         let answer = self.of.server.ask(insert).await?;
         let first = list(page.hashes.keys().take(1));
-        let answer = answer.with_context(|| format!("the row with the key {first}"));
+        // A source keeps the texts that it had before their `max_length` was lowered.
+        let is_too_long = (answer.as_ref())
+            .is_err_and(|refused| refused.to_string().contains("length of varchar field"));
+        let remedy = if is_too_long {
+            " needs a higher max_length; raise it in the copy with alter_collection_field, and run the command again"
+        } else {
+            ""
+        };
+        let answer = answer.with_context(|| format!("the row with the key {first}{remedy}"));
         Ok(answer.map(drop))
     }
 

@@ -21,6 +21,7 @@
 //! | `infer`      | the schema of a new collection                          |
 //! | `language`   | the analyzer for the language of a column |
 //! | `layout`     | which column fills which field                          |
+//! | `lengths`    | texts that are longer than an exported schema allows    |
 //! | `report`     | the plan and the outcome, as users see them             |
 //! | `collection` | describes, creates, indexes and loads the collection    |
 //! | `keys`       | primary keys for rows that have none                    |
@@ -37,6 +38,7 @@ mod keys;
 mod kinds;
 mod language;
 mod layout;
+mod lengths;
 mod names;
 mod namespaces;
 mod options;

@@ -29,6 +29,7 @@ use crate::{
     infer, join,
     keys::{self, GIVEN_KEYS},
     layout::{self, Layout},
+    lengths::{self, Lengths},
     names, namespaces,
     profile::Profile,
     report::Observer,
@@ -87,10 +88,12 @@ pub fn run(
         ),
         budget: Arc::clone(budget),
     };
-    let planned =
+    let mut planned =
         plan(at, existing.as_ref(), &mut files, options, observer).map_err(with_remedy)?;
     observer(Event::Plan(planned.plan.clone()))?;
-    check_rows(&files, &planned.schema, &planned.zone, observer).map_err(with_remedy)?;
+    let lengths = check_rows(&files, &planned, observer).map_err(with_remedy)?;
+    let raised = lengths.make_room(&mut planned.new);
+    planned.plan.notes.extend(raised);
     let mut report = Report {
         plan: planned.plan,
         dry_run: options.dry_run,
@@ -144,13 +147,18 @@ pub fn run(
 }
 
 /// If the error is about a column that no field can hold (bytes within a struct, or plain texts
-/// mixed with lists), adds the flag that helps. The readers don't know the flags, because bulk
+/// mixed with lists) or a long text, adds what helps. The readers don't know the flags, because bulk
 /// imports share them.
 fn with_remedy(error: anyhow::Error) -> anyhow::Error {
     let message = format!("{error:#}");
     if message.contains("non-UTF-8 data") || message.contains("json is invalid") {
         return error.context(
             "a column has a value that does not fit; correct it, or give the column to --exclude",
+        );
+    }
+    if message.contains("length of varchar field") {
+        return error.context(
+            "a text is too long; shorten it, or raise the max_length of its field with alter_collection_field",
         );
     }
     error
@@ -217,6 +225,8 @@ struct Planned {
     layout: Layout,
     /// Whether the files have the primary key.
     has_keys: bool,
+    /// Whether the collection is created with the schema of an export.
+    recreates_export: bool,
 }
 
 fn plan(
@@ -378,6 +388,7 @@ fn plan(
             notes,
         },
         has_keys: key_column.is_some(),
+        recreates_export: is_export && existing.is_none(),
         new,
         indexes,
         schema,
@@ -387,25 +398,29 @@ fn plan(
 }
 
 /// Validates all rows by converting them as the server will.
-fn check_rows(
-    files: &Files,
-    schema: &CollectionSchema,
-    zone: &Zone,
-    observer: Observer<'_>,
-) -> anyhow::Result<()> {
+fn check_rows(files: &Files, planned: &Planned, observer: Observer<'_>) -> anyhow::Result<Lengths> {
+    let Planned { schema, zone, .. } = planned;
+    let allowed = if planned.recreates_export {
+        lengths::without_limits(schema)
+    } else {
+        schema.clone()
+    };
+    let mut lengths = Lengths::default();
     let mut done = 0;
     let total = Some(files.rows());
     files.read(schema, u64::MAX, &mut |group, mut piece| {
+        lengths.measure(&piece.columns);
         let checked = check_piece(
             std::mem::take(&mut piece.columns),
             piece.rows as usize,
-            schema,
+            &allowed,
             zone,
         );
         checked.map_err(|failure| piece.locate(failure, &group.name))?;
         done += u64::from(piece.rows);
         Ok(observer(Stage::Checking.at(done, total))?)
-    })
+    })?;
+    Ok(lengths)
 }
 
 fn check_piece(
