@@ -492,10 +492,13 @@ fn space_in(store: Arc<Store>) -> holdfast_proxy::ReserveSpace {
     Arc::new(move |bytes| {
         let store = Arc::clone(&store);
         Box::pin(async move {
-            let reservation = store
-                .reserve_space(bytes)
-                .await
-                .map_err(|failure| failure.within("the import does not fit"))?;
+            let reservation = match bytes {
+                holdfast_proxy::ImportBytes::Direct(bytes) => store.reserve_space(bytes).await,
+                holdfast_proxy::ImportBytes::Logged(bytes) => {
+                    store.reserve_space_for_writes(bytes).await
+                }
+            };
+            let reservation = reservation.map_err(|f| f.within("the import does not fit"))?;
             Ok(Box::new(reservation) as Box<dyn Send + Sync>)
         })
     })

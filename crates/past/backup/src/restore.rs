@@ -22,7 +22,7 @@ use holdfast_storage::{
 };
 use holdfast_types::{
     ChannelId, Code, CollectionId, Failure, IndexId, Lsn, Namespace, PartitionId, SegmentId,
-    ShardId, Timestamp,
+    ShardId, Timestamp, shell::operand,
 };
 
 use crate::{
@@ -60,6 +60,12 @@ pub struct BackedUpPart<'b> {
 }
 
 impl BackedUpPart<'_> {
+    /// The manifest of each shard that has one of the segments.
+    #[must_use]
+    pub fn manifests(&self) -> Vec<&Manifest> {
+        self.manifests.iter().flatten().collect()
+    }
+
     /// The objects of the segments.
     pub fn objects(&self) -> impl Iterator<Item = &ObjectInfo> {
         self.manifests.iter().flatten().flat_map(Manifest::objects)
@@ -431,7 +437,18 @@ impl RestoreTarget {
             return Ok(ids);
         }
         let wanted = wanted.ok_or_else(|| Failure::invalid(format!(
-"its rows are encrypted, and database {database} is not: choose another database, or run `holdfast keys encrypt {database}` first")))?;
+"its rows are encrypted, and database {database} is not: choose another database, or run `holdfast keys encrypt {}` first", operand(database))))?;
+        // Whoever copies from a location has reserved the space for all its files.
+        let bytes = match files {
+            Files::Shared => others
+                .iter()
+                .flat_map(|it| it.objects())
+                .map(|it| it.size)
+                .sum(),
+            Files::Copied(..) => 0,
+        };
+        let reserved = store.reserve_space(bytes).await;
+        let _space = reserved.map_err(|f| f.within("the encrypted copy does not fit"))?;
         let key = store.keys().key(wanted).await?;
         let unlimited = Progress::new(None);
         let attempt = Uncommitted::new(store);

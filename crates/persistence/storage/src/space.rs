@@ -15,6 +15,9 @@ use holdfast_types::{CollectionId, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
+/// Beyond the log's reserve, a quarter of a local disk is kept free, but no more than this.
+const HEADROOM_MAX: u64 = 1 << 30;
+
 /// The size of a file system, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskSpace {
@@ -22,6 +25,20 @@ pub struct DiskSpace {
     pub free: u64,
     /// The capacity of the file system.
     pub total: u64,
+}
+
+impl DiskSpace {
+    /// The free bytes, beyond the log's reserve, below which history is given up.
+    #[must_use]
+    pub fn headroom(self) -> u64 {
+        (self.total / 4).min(HEADROOM_MAX)
+    }
+
+    /// Whether so many bytes are too few to matter for the headroom.
+    #[must_use]
+    pub fn is_negligible(self, bytes: u64) -> bool {
+        bytes < self.headroom() / 64
+    }
 }
 
 /// The store's size in bytes, by purpose. An object counts towards the first purpose that it
@@ -59,6 +76,12 @@ impl Usage {
     #[must_use]
     pub fn history(&self) -> u64 {
         self.window + self.archive
+    }
+
+    /// The bytes that giving up all history would free.
+    #[must_use]
+    pub fn trimmable(&self) -> u64 {
+        self.history() + self.dead_rows
     }
 
     /// The name and the bytes of each purpose.
@@ -109,25 +132,36 @@ impl Drop for SpaceReservation {
 }
 
 impl Space {
-    /// See [`crate::Store::reserve_space`].
-    pub(crate) fn promise(&self, bytes: u64, disk: DiskSpace) -> Result<SpaceReservation, Failure> {
+    /// See [`crate::Store::reserve_space`]. `archived` is the part of `bytes` that becomes history.
+    pub(crate) fn promise(
+        &self,
+        bytes: u64,
+        archived: u64,
+        disk: DiskSpace,
+    ) -> Result<SpaceReservation, Failure> {
         let of_others = self.promised.fetch_add(bytes, Relaxed);
         let reservation = SpaceReservation {
             bytes,
             promised: Arc::clone(&self.promised),
         };
+        // Work that took the headroom would cost history as soon as it has ended.
+        let trimmable = self.usage.lock().as_ref().map(Usage::trimmable);
+        let risks_history = trimmable.is_some_and(|it| !disk.is_negligible(it + archived))
+            && !disk.is_negligible(of_others + bytes);
+        let headroom = if risks_history { disk.headroom() } else { 0 };
         let available = disk
             .free
-            .saturating_sub(self.reserve())
+            .saturating_sub(self.reserve() + headroom)
             .saturating_sub(of_others);
         if bytes <= available {
             return Ok(reservation);
         }
+        let lacking = bytes + of_others + self.reserve() + headroom - disk.free;
         Err(Failure::invalid(format!(
             "it needs {} of disk space, and {} are available: free {}, for example with `holdfast store trim`, or enlarge the disk",
             ByteSize(bytes),
             ByteSize(available),
-            ByteSize(bytes - available)
+            ByteSize(lacking)
         )))
     }
 
@@ -223,5 +257,49 @@ impl Space {
     /// Lets the waiting writes try again.
     pub fn end_round(&self, may_free_more: bool) {
         self.rounds.send_replace(may_free_more);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The headroom is 1,600, and fewer than 25 bytes are negligible.
+    const DISK: DiskSpace = DiskSpace {
+        free: 2_000,
+        total: 6_400,
+    };
+
+    /// A server that keeps this much history.
+    fn with_history(archive: u64) -> Space {
+        let space = Space::default();
+        space.set_reserve(100);
+        space.set_usage(Some(Usage {
+            archive,
+            ..Usage::default()
+        }));
+        space
+    }
+
+    #[test]
+    fn work_may_take_the_headroom_only_if_that_costs_no_history() {
+        let fits = |history, bytes, archived| {
+            let space = with_history(history);
+            space.promise(bytes, archived, DISK).is_ok()
+        };
+        assert!(fits(0, 1_900, 0) && !fits(0, 1_901, 0));
+        assert!(fits(25, 300, 0) && !fits(25, 301, 0));
+        assert!(fits(0, 300, 100) && !fits(0, 303, 101));
+    }
+
+    #[test]
+    fn negligible_work_needs_no_headroom_until_it_adds_up() {
+        let space = with_history(1_000);
+        let tight = DiskSpace { free: 500, ..DISK };
+        let first = space.promise(20, 0, tight).unwrap();
+        let refused = space.promise(20, 0, tight).unwrap_err();
+        assert!(refused.message.contains("free 1.2 KiB"), "{refused}");
+        drop(first);
+        assert_eq!(space.promised(), 0);
     }
 }

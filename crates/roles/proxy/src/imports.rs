@@ -77,9 +77,19 @@ impl Proxy {
     }
 }
 
-/// Reserves the given number of bytes on the store's disk, until the result is dropped.
-pub type ReserveSpace =
-    Arc<dyn Fn(u64) -> BoxFuture<'static, Result<Box<dyn Send + Sync>, Failure>> + Send + Sync>;
+/// The bytes that an import has left to write, by how it stores them.
+#[derive(Clone, Copy, Debug)]
+pub enum ImportBytes {
+    /// The size of the files, which are stored directly.
+    Direct(u64),
+    /// The size of the rows, which are written through the log.
+    Logged(u64),
+}
+
+/// Reserves space for rows on the store's disk, until the result is dropped.
+pub type ReserveSpace = Arc<
+    dyn Fn(ImportBytes) -> BoxFuture<'static, Result<Box<dyn Send + Sync>, Failure>> + Send + Sync,
+>;
 
 struct Imports {
     proxy: Proxy,

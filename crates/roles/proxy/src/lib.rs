@@ -71,7 +71,7 @@ mod write;
 pub use activity::Activity;
 pub use forward::Sites;
 pub use grpc::{BUILT, UNBUILT};
-pub use imports::{ListWorkers, ReserveSpace};
+pub use imports::{ImportBytes, ListWorkers, ReserveSpace};
 pub use metered::PublicServer;
 pub use options::Options;
 pub use service::{Components, Proxy};

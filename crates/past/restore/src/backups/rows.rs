@@ -2,7 +2,8 @@
 //!
 //! The rows that matched a filter then are compared with the current rows with the same keys. What
 //! is missing or differs is written again, like an upsert. Both states are read from files, so the
-//! collection need not be loaded. A second run finds nothing more to write.
+//! collection need not be loaded. A second run finds nothing more to write. On a local disk, a dry
+//! run comes first, which finds out how much space to reserve.
 //!
 //! | module      | what it knows                                        |
 //! |-------------|------------------------------------------------------|
@@ -34,6 +35,7 @@ use holdfast_proto::backup::{BackupReport, BackupScope, RestoreRows, RestoredRow
 use holdfast_runtime::CpuPool;
 use holdfast_scan::{Query, in_namespace, open_any_size};
 use holdfast_segment::{QuerySpec, Rows, SealedSegment};
+use holdfast_storage::space::SpaceReservation;
 use holdfast_types::{
     Code, Coded, CollectionId, CollectionSchema, Failure, Namespace, PartitionId, Pk, PkList,
     Timestamp, Zone, columns, counted,
@@ -59,7 +61,7 @@ struct Throttle<'c> {
 
 impl Throttle<'_> {
     /// Pauses after a write of `bytes`, to keep to the rate limit.
-    async fn after(self, bytes: usize) {
+    async fn after(self, bytes: u64) {
         if let Some(rate) = self.bytes_per_second {
             let pause = Duration::from_secs_f64(bytes as f64 / rate as f64);
             self.claim.without_slot(tokio::time::sleep(pause)).await;
@@ -96,6 +98,8 @@ struct RowRestore<'r> {
     /// A separate pool, so that searches are not slowed down.
     pool: Arc<CpuPool>,
     counts: RestoredRows,
+    /// The size of the rows and keys that were written, or that a dry run would have written.
+    bytes: u64,
 }
 
 impl RestoreService {
@@ -213,28 +217,54 @@ impl RestoreService {
             new_spec,
             namespace,
             fields,
-            is_dry_run,
+            is_dry_run: true,
             throttle,
             pool: CpuPool::with_budget(1, &self.parts.budget)
                 .map_err(|e| Failure::internal(e.to_string()))?,
             counts: RestoredRows::default(),
+            bytes: 0,
         };
         progress.enter("comparing rows");
         let partitions = self.pair_partitions(&work, &mut report).await?;
-        for shard in now.meta.shard_ids() {
-            for partition in &partitions {
-                let restored = self.restore_partition(&mut work, shard.index, *partition);
-                restored
-                    .await
-                    .map_err(|failure| work.after_writes(failure))?;
-            }
+        if is_dry_run || self.parts.store.is_local() {
+            Box::pin(self.restore_shards(&mut work, &partitions)).await?;
         }
-        if work.old_spec.filter.is_none() {
-            let deleted = self.delete_added_rows(&mut work).await;
-            deleted.map_err(|failure| work.after_writes(failure))?;
+        let space = self.reserve_space_for_rows(work.bytes).await;
+        if is_dry_run {
+            report.notes.extend(space.err().map(|it| it.message));
+        } else {
+            let _space = space?;
+            work.is_dry_run = false;
+            work.counts = RestoredRows::default();
+            let restored = Box::pin(self.restore_shards(&mut work, &partitions)).await;
+            restored.map_err(|failure| work.after_writes(failure))?;
         }
         report.rows = Some(work.counts);
         Ok(report)
+    }
+
+    async fn reserve_space_for_rows(&self, bytes: u64) -> Result<SpaceReservation, Failure> {
+        let reserved = self.parts.store.reserve_space_for_writes(bytes).await;
+        reserved.map_err(|failure| failure.within("the restore of the rows does not fit"))
+    }
+
+    /// Goes through all rows once, and writes those that differ unless this is a dry run.
+    async fn restore_shards(
+        &self,
+        work: &mut RowRestore<'_>,
+        partitions: &[Option<(PartitionId, PartitionId)>],
+    ) -> Result<(), Failure> {
+        let now = work.now;
+        for shard in now.meta.shard_ids() {
+            for partition in partitions {
+                self.restore_partition(work, shard.index, *partition)
+                    .await?;
+            }
+        }
+        if work.old_spec.filter.is_none() {
+            self.delete_added_rows(work).await?;
+        }
+        Ok(())
     }
 
     /// The partitions for [`Self::restore_partition`]. Reports the dropped ones that had matching rows.
@@ -323,6 +353,7 @@ impl RestoreService {
             let compared = pool
                 .run(move || compare(&of, &fields, is, &old, &new))
                 .await??;
+            work.bytes += bytes_of(&compared.to_write);
             if !compared.to_write.is_empty() && !work.is_dry_run {
                 self.write_rows(&meta, shard, compared.to_write, None, work.throttle)
                     .await?;
@@ -389,7 +420,7 @@ impl RestoreService {
         unchanged_since: Option<Timestamp>,
         throttle: Throttle<'_>,
     ) -> Result<(), Failure> {
-        let bytes = rows.iter().map(|(_, rows)| rows.bytes().len()).sum();
+        let bytes = bytes_of(&rows);
         let parts = rows.into_iter().map(|(partition, rows)| WritePart {
             shard,
             partition,
@@ -436,13 +467,17 @@ impl RowRestore<'_> {
     /// Adds to `failure` what was already restored before it occurred.
     fn after_writes(&self, failure: Failure) -> Failure {
         match self.counts.deleted + self.counts.changed + self.counts.added.unwrap_or(0) {
-            written if written == 0 || self.is_dry_run => failure,
+            0 => failure,
             written => failure.within(format_args!(
                 "after restoring {} (run it again for the others)",
                 counted(written, "row")
             )),
         }
     }
+}
+
+fn bytes_of(rows: &[(PartitionId, EncodedRows)]) -> u64 {
+    rows.iter().map(|(_, rows)| rows.bytes().len() as u64).sum()
 }
 
 fn partition_left_out(name: &str) -> String {

@@ -3,9 +3,6 @@
 use holdfast_storage::space::{DiskSpace, Usage};
 use holdfast_types::Timestamp;
 
-/// Beyond the log's reserve, a quarter of a local disk is kept free, but no more than this.
-const HEADROOM_MAX: u64 = 1 << 30;
-
 /// Why history is given up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reason {
@@ -29,23 +26,19 @@ impl Reason {
     }
 }
 
-fn headroom(disk: DiskSpace) -> u64 {
-    (disk.total / 4).min(HEADROOM_MAX)
-}
-
 /// Returns how many bytes to free on a local disk, if any. That is a little more than the disk
 /// lacks, so that the next write does not start another round.
 pub(super) fn disk_shortage(disk: DiskSpace, reserve: u64, is_refusing: bool) -> Option<u64> {
     let lacking = reserve
-        .saturating_add(headroom(disk))
+        .saturating_add(disk.headroom())
         .saturating_sub(disk.free);
-    (lacking > 0 || is_refusing).then_some(lacking.saturating_add(headroom(disk) / 4))
+    (lacking > 0 || is_refusing).then_some(lacking.saturating_add(disk.headroom() / 4))
 }
 
 /// How many bytes of history should go, and why.
 pub(super) fn excess(usage: &Usage, shortage: Option<u64>) -> Option<(Reason, u64)> {
     // If something else has filled the disk, a small history is worth more than its bytes.
-    let would_help = usage.history() + usage.dead_rows >= headroom(usage.disk) / 64;
+    let would_help = !usage.disk.is_negligible(usage.trimmable());
     let for_disk = shortage
         .filter(|_| would_help)
         .map(|bytes| (Reason::Disk, bytes));

@@ -56,7 +56,7 @@ impl RestoreService {
     ///
     /// # Errors
     /// `SnapshotTooOld` if a base is no longer kept; `Corrupt` for damage, and for a gap in the
-    /// archive; or a node or a store is unreachable.
+    /// archive; `InvalidArgument` if the disk lacks room; or a node or a store is unreachable.
     pub(super) async fn replay(
         &self,
         listing: &Listing,
@@ -84,6 +84,7 @@ impl RestoreService {
             pool: &pool,
             pins: &self.pins,
             kept: pins,
+            reserved: Vec::new(),
         };
         let mut manifests: HashMap<ShardId, Manifest> = HashMap::new();
         for (channel, shards) in channels {

@@ -88,10 +88,25 @@ impl Store {
     /// # Errors
     /// `InvalidArgument`, with the amounts, if the bytes do not fit; or the disk fails.
     pub async fn reserve_space(&self, bytes: u64) -> Result<SpaceReservation, Failure> {
+        self.reserve(bytes, 0).await
+    }
+
+    /// Like [`Self::reserve_space`], for rows of this size that are written through the log. They take
+    /// space in the log if that shares the disk, in the archive, and in the segments of their flush.
+    ///
+    /// # Errors
+    /// As [`Self::reserve_space`].
+    pub async fn reserve_space_for_writes(&self, bytes: u64) -> Result<SpaceReservation, Failure> {
+        let copies = if self.space.reserve() > 0 { 3 } else { 2 };
+        self.reserve(bytes.saturating_mul(copies), bytes).await
+    }
+
+    async fn reserve(&self, bytes: u64, archived: u64) -> Result<SpaceReservation, Failure> {
         if !self.is_local() {
             return Ok(SpaceReservation::default());
         }
-        self.space.promise(bytes, self.disk_space().await?)
+        let disk = self.disk_space().await?;
+        self.space.promise(bytes, archived, disk)
     }
 }
 

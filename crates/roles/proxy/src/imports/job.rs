@@ -18,8 +18,8 @@ use holdfast_row_files::{Selection, groups};
 use holdfast_types::Failure;
 
 use super::{
-    ReserveSpace, asks_model, chunk, open, pieces::changed, plan::Sizes, rows::collection,
-    tasks::lost, workers::Workers,
+    ImportBytes, ReserveSpace, asks_model, chunk, open, pieces::changed, plan::Sizes,
+    rows::collection, tasks::lost, workers::Workers,
 };
 use crate::Proxy;
 
@@ -123,7 +123,7 @@ impl<'j> Importing<'j> {
             self.save_now().await?;
         }
         let _space = match reserve_space {
-            Some(reserve) => Some(reserve(self.bytes_left()).await?),
+            Some(reserve) => Some(reserve(self.bytes_to_store()?).await?),
             None => None,
         };
         self.write(&groups).await
@@ -403,6 +403,21 @@ impl<'j> Importing<'j> {
         reserved
             .await
             .map_err(|full| Failure::invalid(full.message))
+    }
+
+    /// What the remaining rows write to the store's disk.
+    fn bytes_to_store(&self) -> Result<ImportBytes, Failure> {
+        if !self.is_direct() {
+            return Ok(ImportBytes::Logged(self.bytes_left()));
+        }
+        // The flush writes all but the vectors again, with their timestamp.
+        let meta = collection(self.proxy, self.import.collection.0)?;
+        let dense = meta.schema.fields.iter();
+        let dense = dense.filter(|it| it.data_type.is_dense_vector() && !it.nullable);
+        let vector_bytes: u64 = dense.map(|it| it.value_bytes_max()).sum();
+        let rows = self.import.rows_total().saturating_sub(self.import.rows);
+        let rewritten = rows * self.row_bytes.saturating_sub(vector_bytes);
+        Ok(ImportBytes::Direct(self.bytes_left() + rewritten))
     }
 
     fn bytes_left(&self) -> u64 {

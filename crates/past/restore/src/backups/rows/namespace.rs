@@ -122,12 +122,14 @@ impl RestoreService {
             .pins
             .objects(Vec::from_iter(part.objects().map(|it| it.path.clone())));
         let bytes = part.objects().map(|it| it.size).sum();
-        let _space = self.reserve_space_for(location, bytes).await?;
+        let space = self.reserve_space_for(location, bytes).await?;
         let points = self.points_after(Timestamp::ZERO).await?;
         let placement = self.place(&collection.meta, &request.name, &points)?;
         let meta =
             Box::pin(location.restore_part(&part, &self.restore_target(), &placement, progress))
                 .await?;
+        // The copy is on the disk now, and would count twice against the space for the writes.
+        drop(space);
 
         let mut manifests = vec![None; meta.shards.len()];
         for manifest in self.coordinator()?.manifests_of(&meta).await? {
@@ -225,8 +227,9 @@ impl RestoreService {
                     .filter(|key| Some(key) <= after.as_ref() && kept.binary_search(key).is_err())
                     .collect();
                 let rows = added.len() as u64;
+                let bytes = added.bytes();
+                work.bytes += bytes;
                 if rows > 0 && !work.is_dry_run {
-                    let bytes = added.bytes() as usize;
                     let part = WritePart {
                         shard: shard.index,
                         partition: meta.partitions[0].id,

@@ -21,7 +21,7 @@ use holdfast_types::{
     ChannelId, Code, Failure, Namespace, PartitionId, Pk, Timestamp, columns, counted,
 };
 
-use super::{FieldMap, PAGE_ROWS, Throttle, encode, keys_of, partition_left_out};
+use super::{FieldMap, PAGE_ROWS, Throttle, bytes_of, encode, keys_of, partition_left_out};
 use crate::{RestoreService, window::DeletedKeys};
 
 /// Maximum number of states that are read. There is more than one only if rows were written between
@@ -41,6 +41,8 @@ struct Undo<'u> {
     /// A separate pool, so that searches are not slowed down.
     pool: Arc<CpuPool>,
     counts: RestoredRows,
+    /// The size of the rows that a dry run would have written.
+    bytes: u64,
     notes: BTreeSet<String>,
     left_out: BTreeSet<String>,
 }
@@ -103,6 +105,7 @@ impl RestoreService {
             },
             pool: CpuPool::new(1).map_err(|e| Failure::internal(e.to_string()))?,
             counts: RestoredRows::default(),
+            bytes: 0,
             notes: BTreeSet::new(),
             left_out: BTreeSet::new(),
         };
@@ -116,6 +119,10 @@ impl RestoreService {
                     counted(rows, "row")
                 )),
             })?;
+        }
+        if undo.is_dry_run {
+            let space = self.reserve_space_for_rows(undo.bytes).await;
+            undo.notes.extend(space.err().map(|it| it.message));
         }
         Ok(BackupReport {
             rows: Some(undo.counts),
@@ -139,6 +146,29 @@ impl Undo<'_> {
             let problem = "another collection got the name meanwhile: try again";
             return Err(Failure::new(Code::Conflict, problem));
         }
+        if self.is_dry_run {
+            return self.restore_shards(then, &shards).await;
+        }
+        let service = self.service;
+        if service.parts.store.is_local() {
+            // A dry run finds out how much there is to write.
+            let counts = self.counts;
+            self.is_dry_run = true;
+            let measured = Box::pin(self.restore_shards(then, &shards)).await;
+            self.is_dry_run = false;
+            self.counts = counts;
+            measured?;
+        }
+        let bytes = std::mem::take(&mut self.bytes);
+        let _space = service.reserve_space_for_rows(bytes).await?;
+        Box::pin(self.restore_shards(then, &shards)).await
+    }
+
+    async fn restore_shards(
+        &mut self,
+        then: &ExportedCollection,
+        shards: &[(u32, Vec<Pk>)],
+    ) -> Result<(), Failure> {
         // The segments of a partition key may be mixed.
         let partitions: Vec<Option<PartitionId>> = match then.meta.schema.partition_key() {
             Some(_) => vec![None],
@@ -146,7 +176,7 @@ impl Undo<'_> {
         };
         for (shard, keys) in shards {
             for partition in &partitions {
-                self.restore_keys(then, shard, *partition, &keys).await?;
+                self.restore_keys(then, *shard, *partition, keys).await?;
             }
         }
         Ok(())
@@ -223,7 +253,7 @@ impl Undo<'_> {
                 .map(|row| (row, None))
                 .collect();
             let count = wanted.len();
-            if count == 0 || self.is_dry_run {
+            if count == 0 {
                 break count;
             }
             let today = Arc::clone(&self.today);
@@ -236,6 +266,10 @@ impl Undo<'_> {
                 encode(&meta, partition, &fields.convert(&old, &none, &wanted)?)
             });
             let encoded = encoding.await??;
+            if self.is_dry_run {
+                self.bytes += bytes_of(&encoded);
+                break count;
+            }
             match service
                 .write_rows(&today, shard, encoded, Some(since), self.throttle)
                 .await

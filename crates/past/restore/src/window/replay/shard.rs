@@ -14,6 +14,7 @@ use holdfast_storage::{
     gc::{Pin, Pins},
     parked::ParkedEntry,
     paths,
+    space::SpaceReservation,
 };
 use holdfast_types::{
     DatabaseId, Epoch, Failure, FileRole, Lsn, PartitionId, PkList, SegmentId, ShardId, Timestamp,
@@ -35,6 +36,8 @@ pub(super) struct Output<'s> {
     pub(super) pins: &'s Pins,
     /// Pins on the objects that the replay has read and written.
     pub(super) kept: Vec<Pin>,
+    /// The disk space of the files so far. How much a replay writes is not known before its end.
+    pub(super) reserved: Vec<SpaceReservation>,
 }
 
 /// The state of one shard during a replay.
@@ -272,6 +275,10 @@ impl SegmentSink for Sink<'_, '_> {
         files: Vec<SegmentFile>,
     ) -> Result<Vec<FileEntry>, Failure> {
         let Self(shard, database, output) = self;
+        let bytes = files.iter().map(|file| file.bytes.len() as u64).sum();
+        let space = output.parts.store.reserve_space(bytes).await;
+        let space = space.map_err(|f| f.within("the rows of that moment do not fit"))?;
+        output.reserved.push(space);
         let key = output.parts.store.keys().write_key(*database).await?;
         let unique = output.parts.catalog.allocate_ids(1).await?.unsigned_abs();
         let mut stored = Vec::with_capacity(files.len());
