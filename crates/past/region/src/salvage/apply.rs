@@ -4,6 +4,8 @@
 //! that key. The log is asked and not the rows, because a delete leaves no row behind. Each write
 //! fails if one of its keys has changed after the log was read.
 
+mod space;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -94,6 +96,7 @@ impl Region {
         let replaced = replay.prefer_restored();
         Box::pin(replay.remove_earlier_rows()).await;
         Box::pin(replay.leave_newer_changes()).await?;
+        let _space = Box::pin(replay.reserve_space()).await?;
         Box::pin(replay.write_all()).await?;
         for (collection, pending) in replay.collections {
             if pending.report.problem.is_empty() {
