@@ -83,14 +83,20 @@ pub(crate) async fn erase(flags: &EraseFlags) -> anyhow::Result<String> {
         let report = json!({ "until": until, "segments": done.segments, "rewritten_bytes": done.rewritten_bytes, "freed_bytes": done.freed_bytes });
         return Ok(format!("{report:#}\n"));
     }
-    let place = if flags.keep_history {
-        "segments, but not from the history"
+    let (place, elsewhere) = if flags.keep_history {
+        (
+            "segments, but not from the history",
+            "logs, caches, backups, branches, the second bucket and other sites",
+        )
     } else {
-        "segments and the history"
+        (
+            "segments and the history",
+            "logs, caches, salvages, backups at other locations, the second bucket and other sites",
+        )
     };
     Ok(format!(
         "the rows deleted before {until} are erased from the {place}; segments rewritten: {} ({})\n\
-         logs, caches, backups, branches, the second bucket and other sites may still have copies\n",
+         {elsewhere} may still have copies\n",
         done.segments,
         ByteSize(done.rewritten_bytes)
     ))

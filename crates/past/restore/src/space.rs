@@ -4,6 +4,7 @@
 //! |-----------|----------------------------------------------------------------|
 //! | `archive` | which records no collection needs                              |
 //! | `budget`  | the loop that measures the store and keeps it within its limits |
+//! | `erasure` | what still has the rows that were erased from a collection     |
 //! | `limits`  | when history is given up, and how much                         |
 //! | `trim`    | trimming the oldest history, and purging that of a collection  |
 //!
@@ -11,6 +12,7 @@
 
 mod archive;
 mod budget;
+mod erasure;
 mod limits;
 mod trim;
 

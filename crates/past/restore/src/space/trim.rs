@@ -9,11 +9,11 @@ use holdfast_node_api::{
     stream_node::FlushChannelRequest,
 };
 use holdfast_storage::history::Subject;
-use holdfast_types::{ChannelId, Code, CollectionId, Failure, Timestamp};
+use holdfast_types::{ChannelId, Code, CollectionId, DatabaseId, Failure, Timestamp};
 use tokio::time::sleep;
 
 use super::READ_GRACE;
-use crate::RestoreService;
+use crate::{RestoreService, window::Retention};
 
 /// How long a command waits for each of: the end of write retries, merges, and exports.
 const PATIENCE: Duration = Duration::from_secs(90);
@@ -132,7 +132,6 @@ impl RestoreService {
         collection: &str,
     ) -> Result<Vec<CollectionId>, Failure> {
         let kept = self.retention().await?;
-        let snapshot = self.parts.catalog.snapshot();
         let mut ids = Vec::new();
         for (id, it) in &kept.collections {
             let (Some(dropped), Some((parent, name))) = (it.dropped, &it.name) else {
@@ -141,19 +140,33 @@ impl RestoreService {
             if name != collection {
                 continue;
             }
-            let subject = Subject::Database(*parent);
-            let last_change = kept.listing.changes(subject, dropped).last();
-            let is_there = match (snapshot.database_by_id(*parent), last_change) {
-                (Some(found), _) => found.name == database,
-                (None, Some(ts)) => {
-                    matches!(self.window.history.definition_before(subject, ts).await?, Some(Definition::Database(found)) if found.name == database)
-                }
-                (None, None) => false,
-            };
+            let last_name = self.last_name_of(*parent, dropped, &kept).await?;
+            let is_there = last_name.is_some_and(|name| name == database);
             self.hlc.observe(dropped);
             ids.extend(is_there.then_some(*id));
         }
         Ok(ids)
+    }
+
+    /// The name of a database, or the one with which it was dropped after `since`.
+    pub(super) async fn last_name_of(
+        &self,
+        database: DatabaseId,
+        since: Timestamp,
+        kept: &Retention,
+    ) -> Result<Option<String>, Failure> {
+        if let Some(found) = self.parts.catalog.snapshot().database_by_id(database) {
+            return Ok(Some(found.name.clone()));
+        }
+        let subject = Subject::Database(database);
+        let Some(dropped) = kept.listing.changes(subject, since).last() else {
+            return Ok(None);
+        };
+        let history = &self.window.history;
+        Ok(match history.definition_before(subject, dropped).await? {
+            Some(Definition::Database(found)) => Some(found.name),
+            Some(Definition::Collection(_)) | None => None,
+        })
     }
 
     /// Writes a base that needs as little as possible. Returns where to cut the history, and whether

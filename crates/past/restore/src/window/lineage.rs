@@ -3,7 +3,7 @@
 
 use holdfast_meta::CollectionMeta;
 use holdfast_storage::history::{Entry, Kind, Subject};
-use holdfast_types::{CollectionId, Failure, Timestamp};
+use holdfast_types::{Code, CollectionId, Failure, Timestamp};
 
 use super::moments::{Before, Past};
 use crate::RestoreService;
@@ -39,6 +39,34 @@ pub(crate) fn are_related(a: &CollectionMeta, b: &CollectionMeta) -> bool {
 }
 
 impl RestoreService {
+    /// The earlier incarnations of a collection that were dropped, and so are only its history. One that
+    /// has kept snapshots of its own is more than that, and is left out.
+    ///
+    /// # Errors
+    /// A store is unreachable, or the history is damaged.
+    pub async fn dropped_predecessors(
+        &self,
+        id: CollectionId,
+    ) -> Result<Vec<CollectionId>, Failure> {
+        let past = match Box::pin(self.past()).await {
+            Err(none) if none.code == Code::SnapshotTooOld => return Ok(Vec::new()),
+            past => past?,
+        };
+        let catalog = &self.parts.catalog;
+        let mut dropped = Vec::new();
+        let mut next = self.incarnation(&past, id).await?;
+        while let Some(found) = next {
+            let id = found.meta.id;
+            if past.snapshot.collection(id).is_none()
+                && catalog.collection_snapshots(Some(id)).await?.is_empty()
+            {
+                dropped.push(id);
+            }
+            next = Box::pin(self.predecessor(&past, &found)).await?;
+        }
+        Ok(dropped)
+    }
+
     /// The collection with this id; `None` if neither the catalog nor the history has it.
     pub(super) async fn incarnation(
         &self,

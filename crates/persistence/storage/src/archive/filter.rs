@@ -4,10 +4,13 @@
 //! a name of its own, and only readers that say which collections they want can see it. So nobody
 //! copies a placeholder into a log, or takes it for a write that changed nothing.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{
+    StreamExt, TryStreamExt,
+    stream::{self, BoxStream},
+};
 use holdfast_proto::persisted::record::{self as pb, record::Body};
 use holdfast_types::{CollectionId, Lsn, Timestamp};
 use prost::Message;
@@ -17,7 +20,7 @@ use super::{
     cleanup::DELETES,
     codec::{self, RecordFile},
     compute,
-    folders::first_for,
+    folders::{Overview, first_for},
     listing::{File, ends},
     names::{Kind, Name},
 };
@@ -106,7 +109,9 @@ impl Archive {
         let mut reached = *cursor;
         let mut freed = 0;
         let mut unneeded = Vec::new();
-        for file in self.files_between(cursor.lsn, upto).await? {
+        let overview = self.overview().await?;
+        let upto = upto.min(Listing::new(self.timeline, overview.names.clone()).marked());
+        for file in self.files_between(&overview, cursor.lsn, upto).await? {
             // Files may overlap.
             let before = if file.first > reached.lsn {
                 reached.ts
@@ -135,10 +140,40 @@ impl Archive {
         Ok(freed)
     }
 
-    /// The files that end in this range and under a flush mark, in order, including superseded ones.
-    async fn files_between(&self, after: Lsn, upto: Lsn) -> Result<Vec<File>, StorageError> {
+    /// Reads each file that ends after `after`, and returns what it still has of the records of the
+    /// `wanted` collections, each up to its timestamp. Gaps are no error, and a record may occur twice.
+    ///
+    /// # Errors
+    /// The object store is unreachable, or a file is damaged.
+    pub async fn remaining_records<'a>(
+        &'a self,
+        after: Lsn,
+        wanted: &'a BTreeMap<CollectionId, Timestamp>,
+    ) -> Result<BoxStream<'a, Result<Vec<ArchivedRecord>, StorageError>>, StorageError> {
         let overview = self.overview().await?;
-        let upto = upto.min(Listing::new(self.timeline, overview.names.clone()).marked());
+        let files = self.files_between(&overview, after, Lsn(u64::MAX)).await?;
+        let reads = stream::iter(files).then(move |file| async move {
+            let mut records = match self.read_file(file).await {
+                // The owner of the channel has cleaned up.
+                Err(StorageError::NotFound { .. }) => Vec::new(),
+                read => read?,
+            };
+            records.retain(|record| {
+                !is_placeholder(&record.payload)
+                    && header(&record.payload).is_some_and(|(id, ts)| wanted.get(&id) >= Some(&ts))
+            });
+            Ok::<_, StorageError>(records)
+        });
+        Ok(reads.boxed())
+    }
+
+    /// The files that end in this range, in order, including superseded ones.
+    async fn files_between(
+        &self,
+        overview: &Overview,
+        after: Lsn,
+        upto: Lsn,
+    ) -> Result<Vec<File>, StorageError> {
         let mut folders = overview.history(self.timeline);
         folders.retain(|folder| folder.start <= upto);
         let names = self

@@ -1,4 +1,4 @@
-//! Erases the deleted rows of a collection on request, and checks that their files are gone.
+//! Erases the deleted rows of a collection on request, and checks that the store has no copy left.
 //!
 //! Writes go on meanwhile, so the request fixes a timestamp. From then on, every merge drops the rows
 //! that were deleted up to it. It is therefore enough that any merge replaces the segments that have
@@ -41,7 +41,7 @@ impl CoordinatorService {
             .iter()
             .map(|it| it.covers_ts)
             .fold(started, Timestamp::max);
-        let mut old_files = self.parts.store.row_files(id).await?;
+        let mut old_files = Box::pin(self.restore.related_files(&meta)).await?;
         sleep(DEAD_ROWS_MARGIN).await;
         self.compactions.lock().erase_until(id, until);
         let folded = self.fold_until(id, until).await?;
@@ -67,15 +67,23 @@ impl CoordinatorService {
             return Ok(erased);
         }
 
+        let earlier = Box::pin(self.restore.dropped_predecessors(id)).await?;
         let purging = self
             .restore
-            .purge_collections(&request.name, Some(id), Vec::new());
+            .purge_collections(&request.name, Some(id), earlier);
         erased.freed_bytes = Box::pin(purging).await?.freed_bytes;
         old_files.extend(affected);
-        for path in clean.iter().flat_map(|it| it.paths()) {
-            old_files.remove(path);
+        let meta = self.erasable(id)?;
+        for manifest in &clean {
+            // The segments of a dropped partition have to go too.
+            let segments = manifest.segments.iter();
+            let kept = segments.filter(|it| meta.partition_by_id(it.partition).is_some());
+            let logs = manifest.delete_logs.iter().map(|log| &log.object);
+            for object in kept.flat_map(|it| it.objects()).chain(logs) {
+                old_files.remove(&object.path);
+            }
         }
-        self.check_gone(&meta, &old_files).await?;
+        Box::pin(self.restore.check_erased(&meta, until, old_files)).await?;
         Ok(erased)
     }
 
@@ -171,30 +179,6 @@ impl CoordinatorService {
                 return Ok(());
             }
         }
-    }
-
-    /// Fails if the store still has one of these files, unless it was committed after the rewrites.
-    async fn check_gone(
-        &self,
-        meta: &CollectionMeta,
-        files: &HashSet<ObjectPath>,
-    ) -> Result<(), Failure> {
-        let mut left = self.parts.store.row_files(meta.id).await?;
-        left.retain(|path| files.contains(path));
-        let present = self.manifests_of(meta).await?;
-        for path in present.iter().flat_map(|it| it.paths()) {
-            left.remove(path);
-        }
-        let Some(example) = left.iter().min() else {
-            return Ok(());
-        };
-        let problem = format!(
-            "the segments are rewritten and the history is given up, but {} old files that may have deleted rows remain, such as {example}: \
-             delete the collection's snapshots and its backups in the server's own store, drop and purge its branches, and repeat the command; \
-             files of an interrupted job can be deleted after coordinator.gc_grace",
-            left.len()
-        );
-        Err(Failure::new(Code::Conflict, problem))
     }
 }
 

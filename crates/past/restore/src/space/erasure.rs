@@ -1,0 +1,333 @@
+//! Finds what still has the rows that were erased from a collection.
+//!
+//! Restores and branches copy rows to **relatives**: collections with other ids that go back to the
+//! same creation. A row keeps its key and its timestamp there. So the segments, the history and the
+//! backups of all relatives are compared with the rows that the collection has left. Nothing here
+//! deletes anything.
+//!
+//! | module      | what it knows                                          |
+//! |-------------|--------------------------------------------------------|
+//! | `remaining` | whether the collection still has the rows of a segment |
+
+mod remaining;
+
+use std::{
+    collections::{BTreeMap, BTreeSet, HashSet},
+    sync::Arc,
+};
+
+use futures::TryStreamExt;
+use holdfast_backup::snapshots::snapshot_of;
+use holdfast_history::{Change, Decoder, Rows, primary_keys};
+use holdfast_meta::{CollectionMeta, Definition};
+use holdfast_storage::{ObjectPath, history::Subject};
+use holdfast_types::{
+    ChannelId, Code, CollectionId, Failure, Pk, ShardId, Timestamp, counted, shell::operand,
+};
+
+use self::remaining::Remaining;
+use crate::{
+    RestoreService,
+    window::{Retention, are_related},
+};
+
+/// The most holders of erased rows that an error names.
+const NAMED_MAX: usize = 10;
+
+/// A collection, or one of its relatives.
+struct Relative {
+    meta: Arc<CollectionMeta>,
+    /// The last name, as `DATABASE.COLLECTION`.
+    name: String,
+    is_dropped: bool,
+}
+
+impl RestoreService {
+    /// The files that may have rows of a collection: its own, and those of its relatives.
+    ///
+    /// # Errors
+    /// A store is unreachable, or the definition of a dropped collection is damaged.
+    pub async fn related_files(
+        &self,
+        meta: &CollectionMeta,
+    ) -> Result<HashSet<ObjectPath>, Failure> {
+        let kept = Box::pin(self.restorable_retention()).await?;
+        let mut files = HashSet::new();
+        for relative in self.family(meta, &kept).await? {
+            files.extend(self.parts.store.row_files(relative.meta.id).await?);
+        }
+        Ok(files)
+    }
+
+    /// Checks that the store has none of the rows that a collection had lost at `until`. Its segments
+    /// must be rewritten, and its history purged. Each of `old_files` must be gone, or in use by
+    /// something that was compared.
+    ///
+    /// # Errors
+    /// `Conflict`, with what keeps such rows and how to remove it; or a store fails.
+    pub async fn check_erased(
+        &self,
+        meta: &CollectionMeta,
+        until: Timestamp,
+        old_files: HashSet<ObjectPath>,
+    ) -> Result<(), Failure> {
+        let kept = Box::pin(self.retention()).await?;
+        let family = self.family(meta, &kept).await?;
+        let mut remaining = Remaining::read(self, meta, until).await?;
+        let mut holders = Box::pin(self.holding_relatives(&mut remaining, &family, &kept)).await?;
+        holders.extend(Box::pin(self.holding_backups(&mut remaining, meta)).await?);
+        holders.extend(self.copying_restore().await?);
+        if holders.is_empty() {
+            let mut unknown = old_files;
+            // The record of an import has its keys, and was compared in place of its files.
+            unknown.retain(|path| !remaining.has_seen(path) && !kept.needs.replays(path));
+            holders.extend(self.leftover_files(&unknown).await?);
+        }
+        if holders.is_empty() {
+            return Ok(());
+        }
+        if holders.len() > NAMED_MAX {
+            let more = holders.split_off(NAMED_MAX).len();
+            holders.push(format!("and {more} more"));
+        }
+        let problem = format!(
+            "the segments are rewritten and the history is given up, but the deleted rows have not left the store: {}. Then repeat the command",
+            holders.join("; ")
+        );
+        Err(Failure::new(Code::Conflict, problem))
+    }
+
+    /// The collection and its relatives, including the hidden ones, and the dropped ones in the history.
+    async fn family(
+        &self,
+        of: &CollectionMeta,
+        kept: &Retention,
+    ) -> Result<Vec<Relative>, Failure> {
+        let snapshot = self.parts.catalog.snapshot();
+        let mut members = BTreeMap::new();
+        for (id, it) in &kept.collections {
+            let Some(dropped) = it.dropped else {
+                continue;
+            };
+            let history = &self.window.history;
+            let last = history.definition_before(Subject::Collection(*id), dropped);
+            let last = last.await.map_err(|error| {
+                Failure::from(error).within(
+                    "it is unknown whether a dropped collection has the rows; if its history is damaged, run `holdfast store scrub --repair`",
+                )
+            })?;
+            if let Some(Definition::Collection(meta)) = last
+                && are_related(&meta, of)
+            {
+                members.insert(*id, (Arc::new(*meta), Some(dropped)));
+            }
+        }
+        for meta in snapshot.collections_with_hidden() {
+            if are_related(meta, of) {
+                members.insert(meta.id, (Arc::clone(meta), None));
+            }
+        }
+        let mut family = Vec::new();
+        for (meta, dropped) in members.into_values() {
+            let since = dropped.unwrap_or_default();
+            let database = self.last_name_of(meta.database, since, kept).await?;
+            family.push(Relative {
+                name: format!("{}.{}", database.unwrap_or_default(), meta.name),
+                meta,
+                is_dropped: dropped.is_some(),
+            });
+        }
+        Ok(family)
+    }
+
+    /// Describes the members of a family whose segments or histories have erased rows.
+    async fn holding_relatives(
+        &self,
+        remaining: &mut Remaining<'_>,
+        family: &[Relative],
+        kept: &Retention,
+    ) -> Result<Vec<String>, Failure> {
+        let in_archive = Box::pin(self.holding_records(remaining, family, kept)).await?;
+        let mut holders = Vec::new();
+        for relative in family {
+            let meta = &relative.meta;
+            let name = operand(&relative.name);
+            if !relative.is_dropped && remaining.lacks_rows_of_present(meta).await? {
+                holders.push(match meta.moment {
+                    Some(_) => format!("a read of a past moment of {name} has them: wait until it has ended"),
+                    None => format!(
+                        "collection {name} has them, through a restore or a branch: delete them there too and run `holdfast store erase {name}`, \
+                         or run `holdfast drop {name}` and `holdfast store purge {name} --dropped`"
+                    ),
+                });
+            } else if in_archive.contains(&meta.id)
+                || self.has_in_window(remaining, meta, kept).await?
+            {
+                holders.push(if relative.is_dropped {
+                    format!("the dropped collection {name} has them: run `holdfast store purge {name} --dropped`")
+                } else {
+                    format!("the history of {name} has them: run `holdfast store purge {name}`")
+                });
+            }
+        }
+        Ok(holders)
+    }
+
+    /// Whether the bases of a relative's window lead to erased rows.
+    async fn has_in_window(
+        &self,
+        remaining: &mut Remaining<'_>,
+        relative: &CollectionMeta,
+        kept: &Retention,
+    ) -> Result<bool, Failure> {
+        let mut objects: Vec<_> = kept.needs.manifests().collect();
+        objects.retain(|object| object.path.name().collection() == relative.id);
+        for object in objects {
+            let manifest = self.window.history.manifest(object).await?;
+            if remaining.lacks_rows_of(relative, &manifest).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// The members of a family whose records in the archive have erased rows.
+    async fn holding_records(
+        &self,
+        remaining: &mut Remaining<'_>,
+        family: &[Relative],
+        kept: &Retention,
+    ) -> Result<BTreeSet<CollectionId>, Failure> {
+        let mut channels: BTreeMap<ChannelId, Vec<&CollectionMeta>> = BTreeMap::new();
+        for Relative { meta, .. } in family {
+            // The records of a later relative have only rows of its own.
+            if meta.moment.is_none() && meta.created < remaining.shared_until(meta) {
+                for channel in BTreeSet::from_iter(meta.shards.clone()) {
+                    channels.entry(channel).or_default().push(meta);
+                }
+            }
+        }
+        let primary = remaining.primary();
+        let mut holders = BTreeSet::new();
+        for (channel, members) in channels {
+            let ids: Vec<CollectionId> = members.iter().map(|it| it.id).collect();
+            let wanted: BTreeMap<_, _> = members
+                .iter()
+                .map(|it| (it.id, remaining.shared_until(it)))
+                .collect();
+            let first = members.iter().map(|it| it.created).min();
+            let after = kept.replayed_after(None, first.unwrap_or_default(), channel);
+            let archive = self.archive_of(channel).await?;
+            let mut files = archive.remaining_records(after, &wanted).await?;
+            while let Some(records) = files.try_next().await? {
+                let mut shards: BTreeMap<ShardId, Vec<(Pk, Timestamp)>> = BTreeMap::new();
+                for record in records {
+                    let keys = self.parts.store.keys();
+                    let record = Decoder::decode_one(keys, &record.payload, &ids).await?;
+                    let change = Change::of(&record);
+                    for part in &change.parts {
+                        let keys = match part.rows {
+                            None => continue,
+                            Some(Rows::Logged(rows)) => primary_keys(rows, primary)?,
+                            Some(Rows::Imported(import)) => import.keys.clone(),
+                        };
+                        let rows = keys.iter().map(|key| (key, change.ts));
+                        shards.entry(part.shard).or_default().extend(rows);
+                    }
+                }
+                for (shard, rows) in shards {
+                    if !holders.contains(&shard.collection)
+                        && remaining.lacks_any(shard.index, &rows).await?
+                    {
+                        holders.insert(shard.collection);
+                    }
+                }
+            }
+        }
+        Ok(holders)
+    }
+
+    /// Describes the snapshots, and the backups in the server's own store, that have erased rows.
+    async fn holding_backups(
+        &self,
+        remaining: &mut Remaining<'_>,
+        meta: &CollectionMeta,
+    ) -> Result<Vec<String>, Failure> {
+        let mut holders = Vec::new();
+        let Some(location) = self.own_backups.used_place().await? else {
+            return Ok(holders);
+        };
+        let (names, _) = location.names().await?;
+        for name in names {
+            let backup = match location.read(&name).await {
+                Err(deleted) if deleted.code == Code::InvalidArgument => continue,
+                read => read?,
+            };
+            let mut has_rows = false;
+            for collection in &backup.collections {
+                if has_rows || !are_related(&collection.meta, meta) {
+                    continue;
+                }
+                let part = location.part(&backup, collection, None, &self.parts.store);
+                let part = part.await?;
+                for manifest in part.manifests() {
+                    has_rows =
+                        has_rows || remaining.lacks_rows_of(&collection.meta, manifest).await?;
+                }
+            }
+            if has_rows {
+                holders.push(self.describe_backup(&name).await?);
+            }
+        }
+        Ok(holders)
+    }
+
+    async fn describe_backup(&self, name: &str) -> Result<String, Failure> {
+        let catalog = &self.parts.catalog;
+        let snapshots = catalog.collection_snapshots(None).await?;
+        let Some(snapshot) = snapshots.iter().find(|it| Some(it.id) == snapshot_of(name)) else {
+            return Ok(format!(
+                "backup {name} has them: run `holdfast backup delete {}`",
+                operand(name)
+            ));
+        };
+        let name = &snapshot.name;
+        Ok(match catalog.snapshot().collection(snapshot.collection) {
+            Some(meta) => format!(
+                "{name}, one of the snapshots of collection {}, has them: remove it with drop_snapshot",
+                meta.name
+            ),
+            None => format!(
+                "{name}, one of the snapshots of a dropped collection, has them: purge that collection"
+            ),
+        })
+    }
+
+    /// Describes an unfinished restore that has copied files. What it restores is stored nowhere.
+    async fn copying_restore(&self) -> Result<Option<String>, Failure> {
+        for id in self.parts.catalog.unfinished_restores().await? {
+            if !self.parts.store.row_files(id).await?.is_empty() {
+                let holder = "a restore may be copying them from a backup: wait until `holdfast jobs list` shows that it has ended";
+                return Ok(Some(holder.to_owned()));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Describes those of these files that still exist.
+    async fn leftover_files(&self, files: &HashSet<ObjectPath>) -> Result<Option<String>, Failure> {
+        let owners: BTreeSet<_> = files.iter().map(|it| it.name().collection()).collect();
+        let mut left = BTreeSet::new();
+        for owner in owners {
+            let stored = self.parts.store.row_files(owner).await?;
+            left.extend(stored.into_iter().filter(|path| files.contains(path)));
+        }
+        Ok(left.first().map(|example| {
+            format!(
+                "{} may have them, such as {example}: wait until running backups, restores and merges have ended, \
+                 or for coordinator.gc_grace after one was interrupted",
+                counted(left.len(), "old file")
+            )
+        }))
+    }
+}
