@@ -80,6 +80,7 @@ impl RestoreService {
         progress: &Progress,
         claim: &Claim,
     ) -> Result<BackupReport, Failure> {
+        self.check_moment_of(task).await?;
         match task {
             BackupTask::Create(new) => self.create_backup(new, progress, claim).await,
             BackupTask::List(ListBackups { location, name }) => {

@@ -193,6 +193,7 @@ impl RestoreService {
             tokio::join!(
                 self.write_bases(shutdown),
                 stop.run_until_cancelled(self.serve_moments()),
+                stop.run_until_cancelled(self.watch_times()),
             );
         })
     }

@@ -232,7 +232,7 @@ fn restored_namespace(restore: &RestoreNamespace, rows: RestoredRows) -> String 
     if let Some(at) = rows.undo_at {
         text += &format!(
             "within the recovery window, this undoes it: holdfast restore namespace {collection} {namespace} --at {}\n",
-            utc(at)
+            Timestamp(at).to_moment()
         );
     }
     text
@@ -322,9 +322,10 @@ fn history(name: &str, History { from, to, events }: &History) -> String {
     text
 }
 
-/// The last whole millisecond before an event.
+/// The last whole millisecond before an event, or a timestamp if that time is ambiguous.
 fn just_before(event: &HistoryEvent) -> String {
-    Timestamp::from_unix_ms(Timestamp(event.timestamp).unix_ms().saturating_sub(1)).to_utc()
+    let time = Timestamp::end_of_unix_ms(Timestamp(event.timestamp).unix_ms().saturating_sub(1));
+    event.before.map_or(time, Timestamp).to_moment()
 }
 
 fn described(backup: &BackupSummary) -> String {
@@ -440,7 +441,7 @@ pub fn json(report: &BackupReport, progress: &BackupProgress) -> String {
         let mut shown = json!({ "deleted": deleted, "changed": changed, "unchanged": unchanged });
         if let Some(added) = added {
             shown["added"] = json!(added);
-            shown["undo_at"] = json!(undo_at.map(utc));
+            shown["undo_at"] = json!(undo_at.map(|at| Timestamp(at).to_moment()));
         }
         shown
     });

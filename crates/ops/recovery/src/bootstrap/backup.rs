@@ -137,6 +137,7 @@ async fn leave_out_locked(
     let shutdown = Shutdown::new();
     let _stop_checking_keys = shutdown.token().drop_guard();
     KeyService::attach(&config.encryption, &keys, &catalog, clock, &shutdown)?;
+    backup.rename_root_keys(&catalog).await?;
     for database in backup.databases.clone() {
         let its = Vec::from_iter(
             backup

@@ -103,10 +103,10 @@ impl RestoreService {
                     selected.retain(|it| it.collection.meta.database != database.id);
                     let failure =
                         failure.within(format_args!("database {} is not restored", database.name));
-                    if selected.is_empty() && report.restored.is_empty() {
-                        return Err(failure);
-                    }
                     report.damage.push(failure.message);
+                    if selected.is_empty() && report.restored.is_empty() {
+                        return Err(Failure::new(Code::Locked, report.damage.join("; ")));
+                    }
                 }
                 note => report.notes.extend(note?),
             }

@@ -154,7 +154,8 @@ impl RestoreService {
         let undo_at = if request.is_dry_run {
             None
         } else {
-            Some(self.moment_before_writes(request.throttle.claim).await?)
+            let moment = self.moment_before_writes(request.throttle.claim).await?;
+            Some(self.accepted_moment(moment).await?)
         };
         let mut report = Box::pin(self.restore_rows_of(then, request, progress)).await?;
         let rows = report.rows.get_or_insert_default();
