@@ -61,7 +61,7 @@ pub(crate) async fn run(flags: &RemoteFlags, command: KeysCommand) -> anyhow::Re
                 status
                     .root_keys
                     .iter()
-                    .map(|it| json!({"root_key": it.root_key, "needed_by": it.needed_by})),
+                    .map(|it| json!({"root_key": it.root_key, "fingerprint": it.fingerprint, "files": it.files, "needed_by": it.needed_by})),
             );
             return output(
                 json!({"databases": databases, "notes": status.notes, "root_keys": root_keys, "other_root_keys_are_unused": status.other_root_keys_are_unused}),
@@ -114,7 +114,8 @@ fn as_json(it: &pb::DatabaseKeys) -> Value {
     );
     json!({
         "name": it.name, "id": it.id, "state": it.state, "problem": it.problem, "keyring": it.keyring,
-        "root_keys": it.root_keys, "data_key": it.data_key, "data_key_created_ms": it.data_key_created_ms,
+        "root_keys": it.root_keys, "fingerprints": it.fingerprints,
+        "data_key": it.data_key, "data_key_created_ms": it.data_key_created_ms,
         "usage": Vec::from_iter(usage),
     })
 }
@@ -144,18 +145,26 @@ fn as_text(status: &pb::KeyStatus) -> String {
     text.push('\n');
     files.print(&mut text, "no files");
     if !status.root_keys.is_empty() {
-        let mut root_keys = Table::new(&["ROOT KEY", "SAFE TO DESTROY", "NEEDED BY"]);
+        let mut root_keys = Table::new(&[
+            "ROOT KEY",
+            "FINGERPRINT",
+            "HERE AS",
+            "SAFE TO DESTROY",
+            "NEEDED BY",
+        ]);
         for it in &status.root_keys {
             root_keys.row([
                 it.root_key.clone(),
+                it.fingerprint.clone(),
+                it.files.join(","),
                 "no".to_owned(),
                 it.needed_by.join("; "),
             ]);
         }
         let others = if status.other_root_keys_are_unused {
-            ["any other", "yes", "nothing that this server knows"]
+            ["any other", "", "", "yes", "nothing that this server knows"]
         } else {
-            ["any other", "unknown", "see the notes"]
+            ["any other", "", "", "unknown", "see the notes"]
         };
         root_keys.row(others.map(str::to_owned));
         text.push('\n');

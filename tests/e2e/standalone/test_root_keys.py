@@ -25,9 +25,9 @@ def rewrapped(start_server, service, tmp_path):
 
 
 def test_a_backup_whose_root_key_is_gone_fails_its_test(rewrapped, service):
-    assert keys(rewrapped.server, "status")["root_keys"] == [
-        {"root_key": "file/next", "needed_by": ["database shop"]},
-        {"root_key": "file/shop", "needed_by": [f"backup early in {rewrapped.folder}"]},
+    assert [(it["root_key"], it["needed_by"]) for it in keys(rewrapped.server, "status")["root_keys"]] == [
+        ("file/next", ["database shop"]),
+        ("file/shop", [f"backup early in {rewrapped.folder}"]),
     ]
     # Another key under the same name lets the test make its database.
     service.add("shop")

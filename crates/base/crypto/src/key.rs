@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc};
 
 use ring::{
     aead::{AES_256_GCM, LessSafeKey, UnboundKey},
-    hkdf,
+    digest, hkdf,
     rand::{SecureRandom, SystemRandom},
 };
 use zeroize::Zeroizing;
@@ -63,6 +63,17 @@ impl fmt::Display for KeyId {
     }
 }
 
+/// Tells root keys apart, whatever they are called. It is no secret: it is a part of a hash, from
+/// which the 256 random bits of the key can't be found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Fingerprint(pub u64);
+
+impl fmt::Display for Fingerprint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+
 /// The bytes of a key. Clones share them, and they are zeroed when the last clone is dropped.
 #[derive(Clone)]
 pub struct SecretKey(Arc<Zeroizing<[u8; KEY_BYTES]>>);
@@ -91,6 +102,17 @@ impl SecretKey {
     #[must_use]
     pub fn expose(&self) -> &[u8] {
         self.0.as_slice()
+    }
+
+    /// The first eight bytes of the SHA-256 of `holdfast root key` and the key.
+    #[must_use]
+    pub fn fingerprint(&self) -> Fingerprint {
+        let mut hash = digest::Context::new(&digest::SHA256);
+        hash.update(b"holdfast root key");
+        hash.update(self.expose());
+        let mut first = [0; 8];
+        first.copy_from_slice(&hash.finish().as_ref()[..8]);
+        Fingerprint(u64::from_be_bytes(first))
     }
 }
 

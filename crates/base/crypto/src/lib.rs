@@ -23,7 +23,7 @@ mod text;
 pub use error::{Damaged, Locked};
 pub use fixed::FixedKeys;
 pub use header::{HEADER_BYTES, Header};
-pub use key::{DataKey, KEY_BYTES, KeyId, KeyringId, SecretKey, TAG_BYTES};
+pub use key::{DataKey, Fingerprint, KEY_BYTES, KeyId, KeyringId, SecretKey, TAG_BYTES};
 pub use keys::{KeySource, Keys, Owner, WrappedKeyring};
 pub use object::{
     CHUNK_BYTES, Decryptor, Encryptor, STORED_CHUNK_BYTES, encrypted_size, plain_size,

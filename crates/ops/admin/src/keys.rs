@@ -13,7 +13,7 @@ use holdfast_node_api::{
 use holdfast_proto::admin as pb;
 use holdfast_types::{DatabaseId, Failure};
 
-use crate::AdminService;
+use crate::{AdminService, root_keys::shown};
 
 const NOTES: [&str; 2] = [
     "log records, wherever they are stored, and files that await garbage collection are not counted: they keep older rows plain or under an old key until they expire",
@@ -97,6 +97,7 @@ impl AdminService {
             .keyring_health(id)
             .await
             .unwrap_or_default();
+        let root_keys = self.region.catalog.root_keys_of(keyring).await;
         pb::DatabaseKeys {
             state: if health.is_locked {
                 "locked"
@@ -107,6 +108,7 @@ impl AdminService {
             problem: health.problem.unwrap_or_default(),
             keyring: keyring.id.to_string(),
             root_keys: keyring.root_keys(),
+            fingerprints: root_keys.iter().map(|it| shown(it.fingerprint)).collect(),
             data_key: number as u32,
             data_key_created_ms: keyring.keys[number - 1].created_ms,
             ..plain

@@ -3,7 +3,10 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures::FutureExt;
-use holdfast_meta::DatabaseMeta;
+use holdfast_meta::{
+    DatabaseMeta,
+    keyring::{Fingerprint, Keyring},
+};
 use holdfast_node_api::coordinator::{InspectCopiesRequest, RootKeyUsage};
 use holdfast_proto::admin::RootKeyUsers;
 use holdfast_types::{Code, Failure};
@@ -23,27 +26,26 @@ impl AdminService {
         of_the_past: Vec<RootKeyUsage>,
         unchecked: &mut Vec<String>,
     ) -> Result<Vec<RootKeyUsers>, Failure> {
-        let mut users: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        let mut add = |root_keys: Vec<String>, user: String| {
-            for root_key in root_keys {
-                let known = users.entry(root_key).or_default();
-                if !known.contains(&user) {
-                    known.push(user.clone());
-                }
+        // Two keys may have the same name, so the fingerprint is a part of the key.
+        let mut users: BTreeMap<(String, Option<u64>), Vec<String>> = BTreeMap::new();
+        let mut add = |name: String, fingerprint: Option<u64>, user: String| {
+            let known = users.entry((name, fingerprint)).or_default();
+            if !known.contains(&user) {
+                known.push(user);
             }
         };
-        let snapshot = self.region.catalog.snapshot();
+        let catalog = &self.region.catalog;
+        let snapshot = catalog.snapshot();
         for database in snapshot.databases() {
             if let Some(keyring) = snapshot.keyrings().of(database.id) {
-                add(keyring.root_keys(), format!("database {}", database.name));
+                for it in catalog.root_keys_of(keyring).await {
+                    let user = format!("database {}", database.name);
+                    add(it.name, it.fingerprint.map(|it| it.0), user);
+                }
             }
         }
-        for RootKeyUsage {
-            root_key,
-            needed_by,
-        } in of_the_past
-        {
-            add(vec![root_key], needed_by);
+        for user in of_the_past {
+            add(user.root_key, user.fingerprint, user.needed_by);
         }
         if !snapshot.keyrings().is_empty() {
             unchecked.extend(self.second_bucket_lacks(COPY_WAIT_MAX).await?);
@@ -53,21 +55,28 @@ impl AdminService {
                     self.region.salvage_list().boxed()
                 )?;
                 for user in sites.users {
-                    add(vec![user.root_key], user.needed_by);
+                    add(user.root_key, user.fingerprint, user.needed_by);
                 }
                 unchecked.extend(sites.unchecked);
                 for salvage in salvages.salvages.into_iter().filter(|it| !it.is_applied) {
-                    add(salvage.root_keys, format!("salvage {}", salvage.id));
+                    for name in salvage.root_keys {
+                        add(name, None, format!("salvage {}", salvage.id));
+                    }
                 }
             }
         }
-        Ok(users
-            .into_iter()
-            .map(|(root_key, needed_by)| RootKeyUsers {
+        let key_files = catalog.key_files().await;
+        let listed = users.into_iter().map(|((root_key, needed), needed_by)| {
+            let needed = needed.map(Fingerprint);
+            let files = key_files.iter().filter(|it| it.fingerprint == needed);
+            RootKeyUsers {
                 root_key,
                 needed_by,
-            })
-            .collect())
+                fingerprint: shown(needed),
+                files: files.map(|it| it.name.clone()).collect(),
+            }
+        });
+        Ok(listed.collect())
     }
 
     /// Waits until the second bucket has the present keyring of a database, and every site has unwrapped it.
@@ -89,10 +98,10 @@ impl AdminService {
             for (site, keyrings) in self.region.keyrings_elsewhere(&database.name).await? {
                 let problem = match keyrings.map(|mut all| all.pop()) {
                     Err(failure) => Some(failure.message),
+                    // The ciphertexts are compared, because an earlier release omits fingerprints.
                     Ok(Some(theirs))
-                        if ours
-                            .as_ref()
-                            .is_some_and(|it| it.wrappings == theirs.keyring.wrappings) =>
+                        if ours.as_deref().map(ciphertexts)
+                            == Some(ciphertexts(&theirs.keyring)) =>
                     {
                         theirs.problem
                     }
@@ -137,4 +146,13 @@ impl AdminService {
         Ok(is_behind
             .then(|| "the second bucket is behind, and may need earlier root keys".to_owned()))
     }
+}
+
+/// A fingerprint as listings show it: empty if there is none.
+pub(crate) fn shown(fingerprint: Option<Fingerprint>) -> String {
+    fingerprint.map(|it| it.to_string()).unwrap_or_default()
+}
+
+fn ciphertexts(keyring: &Keyring) -> Vec<&[u8]> {
+    keyring.wrappings.iter().map(|it| &*it.ciphertext).collect()
 }

@@ -18,7 +18,8 @@ pub struct Options {
     /// A file of 32 random bytes: the root key `file/default`. It encrypts a new server and every new
     /// database, unless `default_key` names another.
     pub key_file: PathBuf,
-    /// A folder of key files. The file `NAME` is the root key `file/NAME`.
+    /// A folder of key files. The file `NAME` is the root key `file/NAME`. A keyring or a backup finds its key
+    /// here by its fingerprint, whatever the file is called.
     pub key_dir: PathBuf,
     /// The root keys of new databases that name none, separated by commas, such as `vault/holdfast`.
     pub default_key: String,

@@ -1,4 +1,4 @@
-//! The providers of root keys, by name.
+//! Where root keys are kept: in files, or in key services.
 
 mod aws_kms;
 mod file;
@@ -9,18 +9,22 @@ mod vault_session;
 use std::{collections::BTreeMap, time::Duration};
 
 use async_trait::async_trait;
-use holdfast_crypto::{KeyringId, SecretKey};
-use holdfast_meta::keyring::Wrapping;
+use holdfast_crypto::{Fingerprint, KeyringId, SecretKey};
+use holdfast_meta::keyring::{RootKey, Wrapping};
 use holdfast_types::{Code, Coded};
 use tokio::time::timeout;
 
-use crate::{Options, options::if_set};
+use self::file::KeyFiles;
+use crate::Options;
 
 pub(crate) const FILE: &str = "file";
 pub(crate) const VAULT: &str = "vault";
 pub(crate) const AWS_KMS: &str = "aws-kms";
 /// Timeout of a request to a key provider. Exceeding it counts as an outage.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Where a key file that is needed belongs. In `key_file`, it would displace the server's own key.
+const WHERE_TO_PUT: &str = "into the folder encryption.key_dir, under any name";
 
 /// Why a root key can't be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -33,6 +37,18 @@ pub(crate) enum RootKeyError {
     Outage(String),
 }
 
+impl RootKeyError {
+    /// Adds to a denial which key file is needed, and where it belongs.
+    fn needing(self, fingerprint: Option<Fingerprint>) -> Self {
+        match (self, fingerprint) {
+            (Self::Denied(problem), Some(needed)) => Self::Denied(format!(
+                "{problem}: put the key with the fingerprint {needed} {WHERE_TO_PUT}"
+            )),
+            (other, _) => other,
+        }
+    }
+}
+
 impl Coded for RootKeyError {
     fn code(&self) -> Code {
         match self {
@@ -42,7 +58,8 @@ impl Coded for RootKeyError {
     }
 }
 
-/// Encrypts the keys of keyrings. A ciphertext is valid only for the keyring that it was made for.
+/// A key service, which encrypts the keys of keyrings without showing its own. A ciphertext is valid
+/// only for the keyring that it was made for.
 #[async_trait]
 trait Provider: Send + Sync {
     async fn encrypt(
@@ -61,18 +78,21 @@ trait Provider: Send + Sync {
 }
 
 /// The providers in the settings.
-pub(crate) struct RootKeys(BTreeMap<String, Box<dyn Provider>>);
+pub(crate) struct RootKeys {
+    files: Option<KeyFiles>,
+    services: BTreeMap<String, Box<dyn Provider>>,
+}
+
+/// What keeps a root key.
+enum Keeper<'k> {
+    Files(&'k KeyFiles),
+    Service(&'k dyn Provider),
+}
 
 impl RootKeys {
     /// Creates the providers in the settings, without contacting them.
     pub(crate) fn new(options: &Options) -> Result<Self, String> {
         let mut all: BTreeMap<String, Box<dyn Provider>> = BTreeMap::new();
-        if if_set(&options.key_file)
-            .or(if_set(&options.key_dir))
-            .is_some()
-        {
-            all.insert(FILE.to_owned(), Box::new(file::KeyFiles::new(options)));
-        }
         let further = options.vaults.iter().map(|(name, it)| (name.as_str(), it));
         for (name, vault) in further.chain([(VAULT, &options.vault)]) {
             if !vault.address.is_empty() {
@@ -84,7 +104,10 @@ impl RootKeys {
             let kms = aws_kms::Kms::new(&options.aws_kms).map_err(|it| format!("aws_kms: {it}"))?;
             all.insert(AWS_KMS.to_owned(), Box::new(kms));
         }
-        Ok(Self(all))
+        Ok(Self {
+            files: KeyFiles::new(options),
+            services: all,
+        })
     }
 
     /// Wraps a key, and proves that it can be unwrapped.
@@ -94,11 +117,20 @@ impl RootKeys {
         keyring: KeyringId,
         key: &SecretKey,
     ) -> Result<Wrapping, RootKeyError> {
-        let (provider, name) = self.provider(root_key)?;
-        let ciphertext = ask(root_key, provider.encrypt(name, keyring, key)).await?;
+        let (ciphertext, fingerprint) = match self.keeper(root_key)? {
+            (Keeper::Files(files), name) => {
+                let (ciphertext, used) = ask(root_key, files.encrypt(name, keyring, key)).await?;
+                (ciphertext, Some(used))
+            }
+            (Keeper::Service(service), name) => (
+                ask(root_key, service.encrypt(name, keyring, key)).await?,
+                None,
+            ),
+        };
         let wrapping = Wrapping {
             root_key: root_key.to_owned(),
             ciphertext: ciphertext.into(),
+            fingerprint,
         };
         if self.unwrap(keyring, &wrapping).await?.expose() == key.expose() {
             Ok(wrapping)
@@ -114,19 +146,53 @@ impl RootKeys {
         keyring: KeyringId,
         wrapping: &Wrapping,
     ) -> Result<SecretKey, RootKeyError> {
-        let (provider, name) = self.provider(&wrapping.root_key)?;
-        ask(
-            &wrapping.root_key,
-            provider.decrypt(name, keyring, &wrapping.ciphertext),
-        )
-        .await
+        let root_key = &wrapping.root_key;
+        let keeper = self.keeper(root_key);
+        match keeper.map_err(|error| error.needing(wrapping.fingerprint))? {
+            (Keeper::Files(files), name) => {
+                let (key, _) = ask(root_key, files.decrypt(name, keyring, wrapping)).await?;
+                Ok(key)
+            }
+            (Keeper::Service(service), name) => {
+                let decrypting = service.decrypt(name, keyring, &wrapping.ciphertext);
+                ask(root_key, decrypting).await
+            }
+        }
     }
 
-    fn provider<'n>(&self, root_key: &'n str) -> Result<(&dyn Provider, &'n str), RootKeyError> {
+    /// The fingerprint that a wrapping has, or else that of the key file which unwraps it.
+    pub(crate) async fn fingerprint(
+        &self,
+        keyring: KeyringId,
+        wrapping: &Wrapping,
+    ) -> Option<Fingerprint> {
+        let keeper = self.keeper(&wrapping.root_key);
+        let (None, Ok((Keeper::Files(files), name))) = (wrapping.fingerprint, keeper) else {
+            return wrapping.fingerprint;
+        };
+        let decrypting = timeout(ANSWER_TIMEOUT, files.decrypt(name, keyring, wrapping));
+        let (_, used) = decrypting.await.ok()?.ok()?;
+        Some(used)
+    }
+
+    /// The key files that can be read.
+    pub(crate) async fn key_files(&self) -> Vec<RootKey> {
+        let Some(files) = &self.files else {
+            return Vec::new();
+        };
+        let listed = timeout(ANSWER_TIMEOUT, files.list()).await;
+        listed.unwrap_or_default()
+    }
+
+    fn keeper<'n>(&self, root_key: &'n str) -> Result<(Keeper<'_>, &'n str), RootKeyError> {
         let (provider, name) = root_key.split_once('/').unwrap_or((root_key, ""));
-        let problem = match (self.0.get(provider), provider) {
+        let found = match provider {
+            FILE => self.files.as_ref().map(Keeper::Files),
+            _ => self.services.get(provider).map(|it| Keeper::Service(&**it)),
+        };
+        let problem = match (found, provider) {
             (Some(found), _) if provider == AWS_KMS || is_simple_name(name) => {
-                return Ok((&**found, name));
+                return Ok((found, name));
             }
             (Some(_), _) => {
                 "a name has only letters, digits, '-', '_' and '.', and no '.' at its start"

@@ -12,7 +12,7 @@ use holdfast_crypto::{
 };
 use holdfast_meta::{
     Catalog, CatalogSnapshot, collection_not_found,
-    keyring::{KeyManager, Keyring, KeyringHealth},
+    keyring::{KeyManager, Keyring, KeyringHealth, RootKey},
 };
 use holdfast_runtime::{Clock, Shutdown};
 use holdfast_types::{Code, DatabaseId, Failure};
@@ -352,6 +352,22 @@ impl KeyManager for KeyService {
             Err(RootKeyError::Denied(problem)) => Err(Locked(problem).into()),
             Err(outage @ RootKeyError::Outage(_)) => Err(outage.into()),
         }
+    }
+
+    async fn identify(&self, keyring: &Keyring) -> Vec<RootKey> {
+        let root_keys = &self.tracker.root_keys;
+        let mut identified = Vec::new();
+        for wrapping in &keyring.wrappings {
+            identified.push(RootKey {
+                name: wrapping.root_key.clone(),
+                fingerprint: root_keys.fingerprint(keyring.id, wrapping).await,
+            });
+        }
+        identified
+    }
+
+    async fn key_files(&self) -> Vec<RootKey> {
+        self.tracker.root_keys.key_files().await
     }
 
     fn check_unlocked(&self, database: DatabaseId) -> Result<(), Locked> {

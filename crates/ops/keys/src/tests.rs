@@ -2,8 +2,11 @@
 
 use std::{fs, path::Path, sync::Arc, time::Duration};
 
-use holdfast_crypto::{DataKey, Keys};
-use holdfast_meta::{Catalog, MemoryStore, keyring::CIPHER_KEY};
+use holdfast_crypto::{DataKey, Fingerprint, Keys};
+use holdfast_meta::{
+    Catalog, MemoryStore,
+    keyring::{CIPHER_KEY, Keyring, RootKey, name_here},
+};
 use holdfast_runtime::{Shutdown, SystemClock};
 use holdfast_types::{Code, DatabaseId, Timestamp};
 
@@ -15,6 +18,10 @@ use crate::{
     },
     state::KeyringState,
 };
+
+/// The fingerprints of the files `a` and `b`, as `sha256sum` gives them.
+const OF_A: &str = "3073979a84dca316";
+const OF_B: &str = "f795974246fd19de";
 
 struct Server {
     catalog: Arc<Catalog>,
@@ -61,6 +68,10 @@ impl Server {
 
     async fn write_key(&self) -> DataKey {
         self.keys.write_key(self.shop).await.unwrap().unwrap()
+    }
+
+    fn keyring(&self) -> Keyring {
+        Keyring::clone(self.catalog.snapshot().keyrings().of(self.shop).unwrap())
     }
 
     async fn until_locked(&self, count: usize) {
@@ -159,5 +170,58 @@ async fn a_confirmed_denial_locks_at_once_and_an_outage_after_its_grace() {
         let grace = Duration::from_secs(60);
         state.observe(Arc::clone(&keyring), result.clone(), now, grace);
         assert_eq!(state.is_locked(), is_locked, "at {second}");
+    }
+}
+
+#[tokio::test]
+async fn a_key_is_found_in_any_file_and_a_wrong_one_names_both_fingerprints() {
+    let here = key_dir();
+    let new = Server::start(here.path(), "file/a").await.keyring();
+    let mut old = new.clone();
+    old.wrappings[0].fingerprint = None;
+
+    let there = tempfile::tempdir().unwrap();
+    fs::write(there.path().join("a"), [2; 32]).unwrap();
+    fs::write(there.path().join("README"), "no key").unwrap();
+    fs::create_dir(there.path().join("..data")).unwrap();
+    let root_keys = RootKeys::new(&options(there.path())).unwrap();
+    for (keyring, needed) in [(&new, OF_A), (&old, "has not recorded")] {
+        let Err(Denied(said)) = root_keys.open(keyring, None).await else {
+            panic!("it is no denial");
+        };
+        for part in ["wrong key", OF_B, needed, "encryption.key_dir"] {
+            assert!(said.contains(part), "{said}");
+        }
+    }
+    assert_eq!(root_keys.fingerprint(old.id, &old.wrappings[0]).await, None);
+
+    fs::write(there.path().join(".from the safe"), [1; 32]).unwrap();
+    for keyring in [&new, &old] {
+        root_keys.open(keyring, None).await.unwrap();
+        let found = root_keys.fingerprint(keyring.id, &keyring.wrappings[0]);
+        assert_eq!(found.await.unwrap().to_string(), OF_A);
+    }
+}
+
+#[test]
+fn a_restore_takes_no_other_key_for_its_name_except_the_default_one() {
+    let key = |name: &str, fingerprint| RootKey {
+        name: name.to_owned(),
+        fingerprint: Some(Fingerprint(fingerprint)),
+    };
+    let files = [
+        key("file/default", 1),
+        key("file/old", 3),
+        key("file/shop", 2),
+    ];
+    for (name, fingerprint, expect) in [
+        ("file/shop", 2, Some("file/shop")),
+        ("file/shop", 3, Some("file/old")),
+        ("file/shop", 4, None),
+        ("file/absent", 1, Some("file/default")),
+        ("file/default", 3, Some("file/default")),
+        ("file/absent", 4, Some("file/absent")),
+    ] {
+        assert_eq!(name_here(&key(name, fingerprint), &files), expect, "{name}");
     }
 }

@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 
 use holdfast_crypto::{DataKey, Keys};
-use holdfast_meta::{Catalog, keyring::Keyring};
+use holdfast_meta::{
+    Catalog,
+    keyring::{Keyring, name_here, parse_root_keys, set_root_keys},
+};
 use holdfast_storage::{Manifest, ObjectInfo, SegmentEntry, Store, Uncommitted, paths::ObjectName};
 use holdfast_types::{Code, Coded, Failure, ShardId};
 
@@ -116,6 +119,36 @@ impl Backup {
                     "on a new server, database {database} of this backup is locked"
                 ))
             })?;
+        }
+        Ok(())
+    }
+
+    /// Makes the properties of the databases name their root keys as this process does, so that a
+    /// restored database gets no other key of the same name. One that has no root key left then gets
+    /// the default ones, if there are any.
+    ///
+    /// # Errors
+    /// `Corrupt` if a keyring is damaged.
+    pub async fn rename_root_keys(&mut self, catalog: &Catalog) -> Result<(), Failure> {
+        if self.keyrings.is_empty() {
+            return Ok(());
+        }
+        let key_files = catalog.key_files().await;
+        for keyring in self.decoded_keyrings()? {
+            let mut names = Vec::new();
+            for root_key in catalog.root_keys_of(&keyring).await {
+                let name = name_here(&root_key, &key_files).map(str::to_owned);
+                let name = name.filter(|it| parse_root_keys(it).is_ok() && !names.contains(it));
+                names.extend(name);
+            }
+            if names.is_empty() {
+                names = catalog.default_root_keys();
+            }
+            let mut databases = self.databases.iter_mut();
+            let database = databases.find(|it| it.id == keyring.database && it.is_encrypted());
+            if let Some(database) = database.filter(|_| !names.is_empty()) {
+                set_root_keys(&mut database.properties, &names);
+            }
         }
         Ok(())
     }

@@ -87,20 +87,23 @@ impl Region {
         let usage = self.coordinator.key_usage().await?;
         let topology = self.topology()?;
         let site = topology.site(topology.me).map_or("", |it| &it.name);
-        let of_databases = self
-            .own_keyrings()
-            .into_iter()
-            .flat_map(|it| it.keyring.root_keys())
-            .map(|root_key| RootKeyUser {
-                root_key,
-                needed_by: format!("site {site}"),
-            });
-        let of_the_past = usage.root_keys.into_iter().map(|it| RootKeyUser {
+        let mut users = Vec::new();
+        for own in self.own_keyrings() {
+            for root_key in self.catalog.root_keys_of(&own.keyring).await {
+                users.push(RootKeyUser {
+                    root_key: root_key.name,
+                    fingerprint: root_key.fingerprint.map(|it| it.0),
+                    needed_by: format!("site {site}"),
+                });
+            }
+        }
+        users.extend(usage.root_keys.into_iter().map(|it| RootKeyUser {
             root_key: it.root_key,
+            fingerprint: it.fingerprint,
             needed_by: it.needed_by,
-        });
+        }));
         Ok(ListRootKeysReply {
-            users: of_databases.chain(of_the_past).collect(),
+            users,
             unchecked: usage.unchecked,
         })
     }

@@ -5,6 +5,7 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
+pub use holdfast_crypto::Fingerprint;
 use holdfast_crypto::{KeyId, KeyringId, Locked};
 use holdfast_types::{DatabaseId, Failure};
 
@@ -14,6 +15,8 @@ use crate::{DatabaseMeta, MetaError, codec, keys, property::is_on};
 pub const CIPHER_ENABLED: &str = "cipher.enabled";
 /// Property of a database: its root keys, separated by commas.
 pub const CIPHER_KEY: &str = "cipher.key";
+/// The name of the root key in `encryption.key_file`. On each server, it means that server's own key.
+const DEFAULT_KEY_FILE: &str = "file/default";
 /// Maximum root keys per keyring. It is small, because all may have to be tried before a revocation
 /// is noticed.
 const ROOT_KEYS_MAX: usize = 4;
@@ -40,6 +43,27 @@ pub struct Wrapping {
     pub root_key: String,
     /// The wrapped key, as the key provider returned it.
     pub ciphertext: Bytes,
+    /// The fingerprint of a key file. `None` for the key of a key service, whose bytes no server
+    /// sees, and in a keyring that an earlier release has written.
+    pub fingerprint: Option<Fingerprint>,
+}
+
+/// A root key, by its name and its fingerprint. Two keys may have the same name.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RootKey {
+    /// The name, as `provider/name`.
+    pub name: String,
+    /// `None` for the key of a key service, and if it is unknown.
+    pub fingerprint: Option<Fingerprint>,
+}
+
+impl From<&Wrapping> for RootKey {
+    fn from(wrapping: &Wrapping) -> Self {
+        Self {
+            name: wrapping.root_key.clone(),
+            fingerprint: wrapping.fingerprint,
+        }
+    }
 }
 
 /// A data key, encrypted with the key of its keyring.
@@ -116,11 +140,32 @@ pub trait KeyManager: Send + Sync {
     /// keys.
     async fn try_unwrap(&self, keyring: &Keyring) -> Result<(), Failure>;
 
+    /// The root keys that wrap a keyring. A fingerprint that the keyring lacks is that of the key
+    /// file which unwraps it, if this process has one.
+    async fn identify(&self, keyring: &Keyring) -> Vec<RootKey>;
+
+    /// The readable key files of this process. The default root key comes first.
+    async fn key_files(&self) -> Vec<RootKey>;
+
     /// Refuses a database that is known to be locked.
     ///
     /// # Errors
     /// Fails if the database is locked.
     fn check_unlocked(&self, database: DatabaseId) -> Result<(), Locked>;
+}
+
+/// The name under which a server with these `key_files` wraps a new keyring in place of `wanted`.
+/// `None` if the server lacks that key, and has another one of its name.
+#[must_use]
+pub fn name_here<'k>(wanted: &'k RootKey, key_files: &'k [RootKey]) -> Option<&'k str> {
+    let is_same = |it: &&RootKey| it.fingerprint == wanted.fingerprint;
+    let same = key_files.iter().find(is_same);
+    let found = match key_files.iter().find(|it| it.name == wanted.name) {
+        Some(namesake) if is_same(&namesake) || namesake.name == DEFAULT_KEY_FILE => Some(namesake),
+        Some(_) => same,
+        None => same.or(Some(wanted)),
+    };
+    found.map(|it| &*it.name)
 }
 
 /// Whether a property is about encryption.
@@ -169,7 +214,7 @@ impl<'p> Cipher<'p> {
 }
 
 /// Makes the properties say that these root keys encrypt the database.
-pub(crate) fn set_root_keys(properties: &mut Vec<(String, String)>, root_keys: &[String]) {
+pub fn set_root_keys(properties: &mut Vec<(String, String)>, root_keys: &[String]) {
     properties.retain(|(key, _)| !is_cipher_property(key));
     properties.push((CIPHER_ENABLED.to_owned(), "true".to_owned()));
     properties.push((CIPHER_KEY.to_owned(), root_keys.join(",")));

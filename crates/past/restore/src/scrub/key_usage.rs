@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use holdfast_backup::{Backup, Location};
 use holdfast_crypto::KeyId;
-use holdfast_meta::keyring::Keyring;
+use holdfast_meta::keyring::RootKey;
 use holdfast_node_api::coordinator::{KeyUsage, KeyUsageReport, RootKeyUsage, ScrubRequest};
 use holdfast_storage::{Digest, ObjectInfo, paths::ObjectName};
 use holdfast_types::{Code, DatabaseId, Failure};
@@ -50,6 +50,14 @@ impl Counts {
                 bytes,
             });
         rows.collect()
+    }
+}
+
+fn usage(root_key: RootKey, needed_by: String) -> RootKeyUsage {
+    RootKeyUsage {
+        root_key: root_key.name,
+        fingerprint: root_key.fingerprint.map(|it| it.0),
+        needed_by,
     }
 }
 
@@ -139,20 +147,16 @@ impl RestoreService {
             .0
             .keys()
             .map(|(database, _, place)| (*database, place.as_str()));
-        for (database, place) in in_window.chain(with_files).collect::<BTreeSet<_>>() {
+        let places: BTreeSet<_> = in_window.chain(with_files).collect();
+        for (database, place) in places {
             if let (None, Some(keyring)) = (
                 snapshot.database_by_id(database),
                 snapshot.keyrings().of(database),
             ) {
-                root_keys.extend(
-                    keyring
-                        .root_keys()
-                        .into_iter()
-                        .map(|root_key| RootKeyUsage {
-                            root_key,
-                            needed_by: format!("a dropped database in the {place}"),
-                        }),
-                );
+                for root_key in self.parts.catalog.root_keys_of(keyring).await {
+                    let needed_by = format!("a dropped database in the {place}");
+                    root_keys.push(usage(root_key, needed_by));
+                }
             }
         }
         let used = used_locations(&self.parts.catalog, self.parts.manifests.meta()).await?;
@@ -190,7 +194,7 @@ impl RestoreService {
         root_keys: &mut Vec<RootKeyUsage>,
     ) -> Result<(), Failure> {
         let (complete, unfinished) = location.names().await?;
-        let mut by_key: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        let mut by_key: BTreeMap<RootKey, Vec<String>> = BTreeMap::new();
         let mut seen = HashSet::new();
         // Damage ends the counting, but must not hide the root keys of the other backups.
         let mut counted = Ok(());
@@ -202,11 +206,10 @@ impl RestoreService {
                 }
                 backup => backup?,
             };
-            let needed: HashSet<_> = backup
-                .decoded_keyrings()?
-                .iter()
-                .flat_map(Keyring::root_keys)
-                .collect();
+            let mut needed = BTreeSet::new();
+            for keyring in backup.decoded_keyrings()? {
+                needed.extend(self.parts.catalog.root_keys_of(&keyring).await);
+            }
             for root_key in needed {
                 by_key.entry(root_key).or_default().push(name.clone());
             }
@@ -218,10 +221,7 @@ impl RestoreService {
         }
         for (root_key, backups) in by_key {
             let needed_by = format!("{} in {}", describe(&backups), location.name());
-            root_keys.push(RootKeyUsage {
-                root_key,
-                needed_by,
-            });
+            root_keys.push(usage(root_key, needed_by));
         }
         counted?;
         match unfinished.first() {

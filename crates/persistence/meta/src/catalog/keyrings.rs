@@ -13,8 +13,8 @@ use super::{ATTEMPTS_MAX, Catalog, changed_too_often, put};
 use crate::{
     DEFAULT_DATABASE_ID, DatabaseMeta, MetaError, Txn, Versioned, codec,
     keyring::{
-        CIPHER_ENABLED, CIPHER_KEY, Cipher, KeyManager, Keyring, KeyringHealth, parse_root_keys,
-        set_root_keys,
+        CIPHER_ENABLED, CIPHER_KEY, Cipher, KeyManager, Keyring, KeyringHealth, RootKey,
+        parse_root_keys, set_root_keys,
     },
     keys,
 };
@@ -117,6 +117,22 @@ impl Catalog {
     /// `Locked` if no root key unwraps it; `Unavailable` if a key service does not answer.
     pub async fn try_unwrap(&self, keyring: &Keyring) -> Result<(), Failure> {
         self.key_manager()?.try_unwrap(keyring).await
+    }
+
+    /// See [`KeyManager::identify`].
+    pub async fn root_keys_of(&self, keyring: &Keyring) -> Vec<RootKey> {
+        match self.key_manager.get() {
+            Some(manager) => manager.identify(keyring).await,
+            None => keyring.wrappings.iter().map(RootKey::from).collect(),
+        }
+    }
+
+    /// See [`KeyManager::key_files`].
+    pub async fn key_files(&self) -> Vec<RootKey> {
+        match self.key_manager.get() {
+            Some(manager) => manager.key_files().await,
+            None => Vec::new(),
+        }
     }
 
     /// Waits until [`Self::snapshot`] has every keyring that the store has now.

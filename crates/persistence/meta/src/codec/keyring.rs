@@ -1,6 +1,6 @@
 //! Keyrings.
 
-use holdfast_crypto::KeyringId;
+use holdfast_crypto::{Fingerprint, KeyringId};
 use holdfast_proto::persisted::catalog as pb;
 use holdfast_types::DatabaseId;
 use prost::Message;
@@ -35,12 +35,10 @@ impl Stored for Keyring {
             keys,
             current,
         } = self.clone();
-        let wrapping = |Wrapping {
-                            root_key,
-                            ciphertext,
-                        }| pb::KeyWrapping {
-            root_key,
-            ciphertext,
+        let wrapping = |it: Wrapping| pb::KeyWrapping {
+            root_key: it.root_key,
+            ciphertext: it.ciphertext,
+            fingerprint: it.fingerprint.map(|it| it.0),
         };
         let key = |it: WrappedDataKey| pb::WrappedDataKey {
             version: it.version,
@@ -73,12 +71,10 @@ impl Stored for Keyring {
         if current != 0 && keys.iter().all(|key| key.version != current) {
             return Err(InvalidField::new("current", "no key has this version"));
         }
-        let wrapping = |pb::KeyWrapping {
-                            root_key,
-                            ciphertext,
-                        }| Wrapping {
-            root_key,
-            ciphertext,
+        let wrapping = |it: pb::KeyWrapping| Wrapping {
+            root_key: it.root_key,
+            ciphertext: it.ciphertext,
+            fingerprint: it.fingerprint.map(Fingerprint),
         };
         let key = |it: pb::WrappedDataKey| WrappedDataKey {
             version: it.version,
@@ -105,15 +101,17 @@ mod tests {
     use crate::{codec, keyring::keep_diverged, keys};
 
     const GOLDEN: &[u8] = b"\x0a\x100123456789abcdef\x10\x07\x1a\x0b\x0a\x06file/a\x12\x01w\x22\x07\x08\x01\x12\x01k\x18\x09\x28\x01";
+    const WITH_FINGERPRINT: &[u8] = b"\x0a\x100123456789abcdef\x10\x07\x1a\x14\x0a\x06file/a\x12\x01w\x19\x02\x01\0\0\0\0\0\0\x22\x07\x08\x01\x12\x01k\x18\x09\x28\x01";
 
     #[test]
     fn the_bytes_never_change() {
-        let keyring = Keyring {
+        let mut keyring = Keyring {
             id: KeyringId(*b"0123456789abcdef"),
             database: DatabaseId(7),
             wrappings: vec![Wrapping {
                 root_key: "file/a".to_owned(),
                 ciphertext: "w".into(),
+                fingerprint: None,
             }],
             keys: vec![WrappedDataKey {
                 version: 1,
@@ -123,7 +121,10 @@ mod tests {
             current: Some(1),
         };
         assert_eq!(keyring.to_bytes(), GOLDEN);
-        assert_eq!(Keyring::from_bytes(GOLDEN), Ok(keyring));
+        assert_eq!(Keyring::from_bytes(GOLDEN).as_ref(), Ok(&keyring));
+        keyring.wrappings[0].fingerprint = Some(Fingerprint(0x0102));
+        assert_eq!(keyring.to_bytes(), WITH_FINGERPRINT);
+        assert_eq!(Keyring::from_bytes(WITH_FINGERPRINT), Ok(keyring));
     }
 
     #[test]
