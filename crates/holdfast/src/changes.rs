@@ -64,7 +64,7 @@ pub(crate) async fn run(server: &RemoteFlags, flags: ChangesFlags) -> anyhow::Re
     let mut request = ReadChanges {
         database: database.unwrap_or(DEFAULT_DATABASE).to_owned(),
         collection: collection.to_owned(),
-        from: cursor.or(flags.since.map(|ts| From::SinceMs(ts.unix_ms()))),
+        from: cursor.or(flags.since.map(since)),
         wait_ms: if flags.follow { WAIT_MS } else { 0 },
         bytes_max: flags.batch_bytes,
         namespace: flags.namespace,
@@ -112,6 +112,15 @@ pub(crate) async fn run(server: &RemoteFlags, flags: ChangesFlags) -> anyhow::Re
 /// connection broke (the status then has a source).
 fn is_passing(lost: &Status) -> bool {
     matches!(lost.code(), Code::Unavailable | Code::ResourceExhausted) || lost.source().is_some()
+}
+
+/// A timestamp is sent as a cursor, which an earlier release refuses. It would ignore a new field.
+fn since(moment: Timestamp) -> From {
+    if moment.is_time() {
+        From::SinceMs(moment.unix_ms())
+    } else {
+        From::Cursor(moment.to_string())
+    }
 }
 
 fn print(batch: &ChangeBatch) -> io::Result<()> {

@@ -9,6 +9,8 @@ use std::{
     time::{Duration, Instant, UNIX_EPOCH},
 };
 
+use crate::steady_clock::Step;
+
 /// A source of time. The default methods trust the wall clock; a server uses a
 /// [`SteadyClock`](crate::SteadyClock), which does not.
 pub trait Clock: Send + Sync + fmt::Debug {
@@ -39,6 +41,11 @@ pub trait Clock: Send + Sync + fmt::Debug {
     /// [`Self::unix_ms_ago`]. Soon after a start, the clock may have been wrong all along.
     fn is_proven(&self, _age: Duration) -> bool {
         true
+    }
+
+    /// The jumps that [`Self::unix_ms`] is known to have made, oldest first.
+    fn steps(&self) -> Vec<Step> {
+        Vec::new()
     }
 }
 

@@ -28,9 +28,13 @@ impl Hlc {
     }
 
     /// The next timestamp: the wall clock or the successor of [`Self::last`], whichever is larger.
+    /// Those that [stand for a time](Timestamp::is_time) are skipped.
     pub fn next(&self) -> Timestamp {
         let now = Timestamp::from_unix_ms(self.clock.unix_ms()).0;
-        let rise = |last: u64| now.max(last.saturating_add(1));
+        let rise = |last: u64| {
+            let next = now.max(last.saturating_add(1));
+            next.saturating_add(Timestamp(next).is_time().into())
+        };
         let before = self
             .last
             .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |last| Some(rise(last)))
@@ -86,6 +90,13 @@ mod tests {
         hlc.observe(Timestamp::from_unix_ms(7));
         assert_eq!(hlc.last(), Timestamp::from_unix_ms(9));
         assert_eq!(hlc.next(), Timestamp::from_unix_ms(9).next());
+    }
+
+    #[test]
+    fn no_timestamp_stands_for_a_time() {
+        let hlc = Hlc::new(Arc::new(ManualClock::new(5)));
+        hlc.observe(Timestamp::end_of_unix_ms(9).as_position());
+        assert_eq!(hlc.next(), Timestamp::from_unix_ms(10));
     }
 
     #[test]

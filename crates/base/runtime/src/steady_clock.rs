@@ -320,6 +320,10 @@ impl Clock for SteadyClock {
     fn is_proven(&self, age: Duration) -> bool {
         self.state().is_proven(age, self.now())
     }
+
+    fn steps(&self) -> Vec<Step> {
+        self.state().steps.clone()
+    }
 }
 
 /// Returns the process that has kept time the longest, with ties broken by name, or `None` if that

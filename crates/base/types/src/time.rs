@@ -11,6 +11,8 @@ const LOGICAL_BITS: u32 = 18;
 /// Maximum length of the text of a time. The text can be part of a collection's name, which is
 /// logged.
 const TEXT_BYTES_MAX: usize = 40;
+/// The digits of a timestamp since 1983. Unix seconds, milliseconds and microseconds have fewer.
+const DIGITS: std::ops::RangeInclusive<usize> = 18..=19;
 
 /// `physical unix milliseconds << 18 | logical counter`, the form that Milvus clients expect.
 ///
@@ -50,6 +52,44 @@ impl Timestamp {
         Self(Self::from_unix_ms(ms).0 | ((1 << LOGICAL_BITS) - 1))
     }
 
+    /// Whether this stands for a time on a clock, as the last timestamp of a millisecond does. No
+    /// record has such a timestamp. Any other one names a position of the log, whatever clocks did.
+    #[must_use]
+    pub fn is_time(self) -> bool {
+        self == Self::end_of_unix_ms(self.unix_ms())
+    }
+
+    /// The same position of the log, as a timestamp that does not [stand for a time](Self::is_time).
+    #[must_use]
+    pub fn as_position(self) -> Self {
+        Self(self.0 - u64::from(self.is_time()))
+    }
+
+    /// The text that [`Self::from_moment`] reads as this timestamp: a time, or else the number.
+    #[must_use]
+    pub fn to_moment(self) -> String {
+        if self.is_time() {
+            self.to_utc()
+        } else {
+            self.to_string()
+        }
+    }
+
+    /// Parses the number of a timestamp. `None` for any other text, such as a Unix time.
+    #[must_use]
+    pub fn from_digits(text: &str) -> Option<Self> {
+        let is_number = DIGITS.contains(&text.len()) && text.bytes().all(|it| it.is_ascii_digit());
+        text.parse().ok().filter(|_| is_number).map(Self)
+    }
+
+    /// Parses a moment: the number of a timestamp, or a time in a form of [`Self::from_text`].
+    ///
+    /// # Errors
+    /// [`TimeError`].
+    pub fn from_moment(text: &str) -> Result<Self, TimeError> {
+        Self::from_digits(text).map_or_else(|| Self::from_text(text), Ok)
+    }
+
     /// Parses a time with an offset, in any form of [`crate::Zone::parse`]. Returns the last
     /// timestamp of that millisecond.
     ///
@@ -63,7 +103,7 @@ impl Timestamp {
         Ok(Self::end_of_unix_ms(micros / 1_000))
     }
 
-    /// Parses a time in a form of [`Self::from_text`], or `now`, or a relative time like `10
+    /// Parses a moment in a form of [`Self::from_moment`], or `now`, or a relative time like `10
     /// minutes ago`.
     ///
     /// # Errors
@@ -72,7 +112,7 @@ impl Timestamp {
         let lower = text.trim().to_ascii_lowercase();
         let age = match lower.strip_suffix("ago") {
             None if lower == "now" => Duration::ZERO,
-            None => return Self::from_text(text.trim()),
+            None => return Self::from_moment(text.trim()),
             // `10M` is months for some programs, and minutes for most people.
             Some(_)
                 if text
@@ -167,6 +207,20 @@ mod tests {
             "1970-01-01T00:00:00+01:00",
         ] {
             assert!(Timestamp::parse(text, NOW_MS).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_moment_is_a_time_or_the_number_of_a_timestamp() {
+        let time = Timestamp::end_of_unix_ms(1_798_761_600_123);
+        let position = time.as_position();
+        assert_eq!(time.to_moment(), "2027-01-01T00:00:00.123Z");
+        assert_eq!((position.next(), position.as_position()), (time, position));
+        for moment in [time, position, time.next()] {
+            assert_eq!(Timestamp::parse(&moment.to_moment(), 0).unwrap(), moment);
+        }
+        for text in ["1798761600", "1798761600123", "+71534560902905854"] {
+            assert!(Timestamp::from_moment(text).is_err(), "{text}");
         }
     }
 

@@ -84,7 +84,10 @@ impl ChangeStream {
             found.map_err(Refusal)
         };
         let mut start = match &request.from {
-            Some(read_changes::From::Cursor(text)) => Start::Cursor(Cursor::parse(text)?),
+            Some(read_changes::From::Cursor(text)) => match Timestamp::from_digits(text) {
+                Some(ts) => Start::New(named()?.id, Some(ts)),
+                None => Start::Cursor(Cursor::parse(text)?),
+            },
             Some(read_changes::From::SinceMs(ms)) => {
                 Start::New(named()?.id, Some(Timestamp::end_of_unix_ms(*ms)))
             }

@@ -8,6 +8,7 @@
 //! | `recording` | when bases and changes are written, and their timestamps        |
 //! | `retention` | what garbage collection has to keep, and what it may forget     |
 //! | `moments`   | the changes of a collection, and which moments are refused      |
+//! | `times`     | which times name no single position of the log                  |
 //! | `names`     | the catalog at a moment, and what a name means then             |
 //! | `states`    | the rows of one collection, or of many, at a moment             |
 //! | `replay`    | from a base through the archive to exported manifests           |
@@ -36,6 +37,7 @@ mod replay;
 mod restorable;
 mod retention;
 mod states;
+mod times;
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -60,7 +62,7 @@ pub(crate) use self::{
     dropped::last_write,
     retention::{Retained, Retention},
 };
-use self::{moments::Past, recording::Written};
+use self::{moments::Past, recording::Written, times::Watch};
 use crate::RestoreService;
 
 /// The window of the collections of a test restore, which no minimum applies to. No client can set it.
@@ -149,6 +151,7 @@ pub(crate) struct Window {
     /// The first bases of the restored collections that need no more completing, because no later
     /// base lacks them.
     completed: tokio::sync::Mutex<BTreeSet<Entry>>,
+    watch: Mutex<Watch>,
 }
 
 impl Window {
@@ -159,6 +162,7 @@ impl Window {
             dropped: Mutex::default(),
             listed: Mutex::default(),
             completed: tokio::sync::Mutex::default(),
+            watch: Mutex::default(),
         }
     }
 }

@@ -14,12 +14,14 @@
 //! | `needs`   | which files the bases and the present need         |
 //! | `upgrade` | the inventory of what earlier releases recorded    |
 //! | `beginning` | tells a lost history from a new one              |
+//! | `ambiguous` | the times that name no single position of the log |
 //! | `oldest`  | a second copy of the oldest base                   |
 //! | `sites`   | keeps the history of a standby site complete       |
 //! | `timelines`    | carries the history over into a later timeline          |
 //!
 //! **Invariant:** every change after the oldest base of all collections is there.
 
+mod ambiguous;
 mod beginning;
 mod inventory;
 mod listing;
@@ -40,10 +42,12 @@ use holdfast_types::{ChannelId, CollectionId, Lsn, ShardId, Timestamp};
 use prost::Message;
 use tokio::sync::OnceCell;
 
+pub use self::ambiguous::{AmbiguousTimes, Period};
 pub use self::inventory::{DamagedEntry, Inventory};
 pub use self::listing::{Entry, Kind, Listing, Subject};
 pub use self::needs::{FirstBases, Need, Needs};
 pub(crate) use self::{
+    ambiguous::AMBIGUOUS,
     listing::FOLDER,
     needs::Fingerprint,
     sites::{COMPLETE, UNRECEIVED},

@@ -38,13 +38,14 @@ pub(crate) async fn collection(
             "travel_timestamp: the name of the collection has a time already",
         ));
     }
-    let at = Timestamp::from_text(time).map_err(|error| {
+    let at = Timestamp::from_moment(time).map_err(|error| {
         Failure::invalid(format!(
             "collection_name: the time after {name}@ is not in RFC 3339: {error}"
         ))
     })?;
     let now = Timestamp::end_of_unix_ms(proxy.clock.unix_ms());
-    if at > now {
+    // A timestamp may be ahead of the clock. The channels refuse one that they have not reached.
+    if at.is_time() && at > now {
         return Err(Failure::invalid(format!(
             "collection_name: {} is in the future: the server's time is {}",
             at.to_utc(),

@@ -109,7 +109,7 @@ where
     ) -> anyhow::Result<Self> {
         let mut client = MilvusServiceClient::new(server).max_decoding_message_size(PAGE_BYTES_MAX);
         let mut name = match export.at {
-            Some(at) => format!("{}@{}", export.collection, at.to_utc()),
+            Some(at) => format!("{}@{}", export.collection, at.to_moment()),
             None => export.collection.clone(),
         };
         let describe = |name: &str| DescribeCollectionRequest {
@@ -154,11 +154,15 @@ where
                 let now = answer(client.alloc_timestamp(AllocTimestampRequest::default())).await?;
                 check(now.status.as_ref())?;
                 at = at.max(Timestamp(now.timestamp));
+                // A list of namespaces takes no timestamp, so all calls name the same moment instead.
+                // That is a time, which every release takes, unless the timestamps are ahead.
+                let time = Timestamp::end_of_unix_ms(at.unix_ms());
+                let dated = describe(&format!("{name}@{}", time.to_moment()));
+                let described = answer(client.describe_collection(dated)).await?;
+                let is_accepted = check(described.status.as_ref()).is_ok();
+                at = if is_accepted { time } else { at.as_position() };
+                name = format!("{name}@{}", at.to_moment());
             }
-            // A list of namespaces takes no timestamp, so all calls name the same moment instead.
-            let collection = export.collection.split('@').next().unwrap_or_default();
-            name = format!("{collection}@{}", at.to_utc());
-            at = Timestamp::end_of_unix_ms(at.unix_ms());
             request.collection_name.clone_from(&name);
             rows = 0;
         } else {

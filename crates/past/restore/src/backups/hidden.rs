@@ -87,6 +87,7 @@ impl RestoreService {
     pub async fn open_moment(&self, request: &OpenMomentRequest) -> Result<i64, Failure> {
         let id = CollectionId(request.collection);
         let at = Timestamp(request.at);
+        self.check_moment(at).await?;
         self.wait_for_changes_until(Some(id), at).await?;
         let today = self.resolve(&request.name).ok();
         if today.is_some_and(|meta| meta.id == id && self.answers_itself(&meta, at)) {

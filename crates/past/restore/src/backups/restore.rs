@@ -102,7 +102,8 @@ impl RestoreService {
         claim: &Claim,
     ) -> Result<BackupReport, Failure> {
         let location = self.open_location(&restore.backup().location).await?;
-        let backup = location.read(&restore.backup().name).await?;
+        let mut backup = location.read(&restore.backup().name).await?;
+        backup.rename_root_keys(&self.parts.catalog).await?;
         let hold = self.hold_backup(&location, &backup, claim).await;
         let restored =
             Box::pin(self.restore_held(location, backup, restore, progress, claim)).await;
@@ -191,6 +192,7 @@ impl RestoreService {
             &mut report,
         ))
         .await?;
+        self.note_jump_to(backup.ts).await?;
         let points = self.points_after(backup.ts).await?;
         let mut ready: Vec<(Selected<'_>, CollectionMeta)> = Vec::with_capacity(selected.len());
         for selected in selected {

@@ -5,6 +5,9 @@
 //! the same definition. It is served like any other, and read back completely. Then the restore is
 //! undone, and both are dropped. If a crash interrupts that, the next coordinator drops what is
 //! left. Users are restored into a store in memory, so nobody can log in as one of them.
+//!
+//! A real restore moves the server's timestamps and generated keys above those of the backup. A test
+//! does not, because nobody writes to its collections.
 
 use holdfast_backup::{BackedUpCollection, Backup, Location, Progress};
 use holdfast_jobs::Claim;
@@ -15,7 +18,7 @@ use holdfast_meta::{
 };
 use holdfast_node_api::coordinator::CollectionName;
 use holdfast_proto::backup::{BackupName, BackupReport};
-use holdfast_types::{Code, Failure};
+use holdfast_types::{Code, Failure, Timestamp};
 
 use super::{
     restore::{Selected, name_of_state},
@@ -27,6 +30,8 @@ use crate::RestoreService;
 const DATABASE: &str = "holdfast_trial_restore";
 /// How many times a comparison restarts because nodes have replaced what they serve.
 const TRIES_MAX: u32 = 10;
+/// A limit for the generated keys of a backup that is below every id, and so moves none.
+const NO_KEYS: i64 = i64::MIN;
 
 /// Returns the property that marks the test restore database, in case a user's database has the
 /// same name.
@@ -55,7 +60,8 @@ impl RestoreService {
         self.give_up_unfinished().await?;
         self.drop_test_database().await?;
         let location = self.open_location(&name.location).await?;
-        let backup = location.read(&name.name).await?;
+        let mut backup = location.read(&name.name).await?;
+        backup.rename_root_keys(&self.parts.catalog).await?;
         let hold = self.hold_backup(&location, &backup, claim).await;
         let tried = self.try_collections(&location, &backup, progress).await;
         if let Some(hold) = hold {
@@ -119,6 +125,13 @@ impl RestoreService {
         let catalog = &self.parts.catalog;
         let mut differences = Vec::new();
         let mut created = None;
+        // The rows keep their timestamps, and are read at that of the backup.
+        let rows_ts = backup.ts;
+        let backup = &Backup {
+            ts: backup.ts.min(self.hlc.now()),
+            next_id: Some(NO_KEYS),
+            ..backup.clone()
+        };
         let mut all = Vec::from_iter(&backup.collections);
         all.sort_by_cached_key(|it| test_database_properties(backup, it));
         for collection in all {
@@ -137,7 +150,7 @@ impl RestoreService {
                     created = Some(wanted);
                 }
                 let tried = self
-                    .try_collection(location, backup, collection, progress)
+                    .try_collection(location, backup, collection, rows_ts, progress)
                     .await;
                 self.drop_tried_collections().await?;
                 tried
@@ -163,6 +176,7 @@ impl RestoreService {
         location: &Location,
         backup: &Backup,
         collection: &BackedUpCollection,
+        rows_ts: Timestamp,
         progress: &Progress,
     ) -> Result<Option<String>, Failure> {
         let name = &collection.meta.name;
@@ -201,7 +215,7 @@ impl RestoreService {
         let mut tries = 0;
         let found = loop {
             tries += 1;
-            match self.compare_rows(&meta, backup.ts).await {
+            match self.compare_rows(&meta, rows_ts).await {
                 Err(failure) if failure.code == Code::Conflict && tries < TRIES_MAX => {}
                 compared => break compared?,
             }

@@ -32,6 +32,10 @@ impl RestoreService {
         request: &DefinitionsRequest,
     ) -> Result<DefinitionsReply, Failure> {
         let id = CollectionId(request.collection);
+        // Only the position of a new reader may come from a time.
+        if request.wants_starts {
+            self.check_moment(Timestamp(request.position)).await?;
+        }
         let past = self.past_with(id, request).await?;
         let present = past.snapshot.collection(id).map(|meta| &**meta);
         let present = present.filter(|meta| meta.moment.is_none());

@@ -21,6 +21,7 @@ use super::{
     moments::{Past, earlier},
     records::gap_as_damage,
     states::concerns_one,
+    times::explain,
 };
 use crate::RestoreService;
 
@@ -63,6 +64,7 @@ impl Incarnation {
             what,
             delete_id: String::new(),
             database_id: then.unwrap_or(&self.meta).database.0,
+            before: None,
         }
     }
 }
@@ -157,6 +159,20 @@ impl RestoreService {
                 let until = ts.to_utc();
                 report.notes.push(format!("moments between {after} and {until} can't be restored: the second bucket missed when schemas changed"));
             }
+        }
+        let ambiguous = self.ambiguous_times(past.now).await?;
+        for period in ambiguous.periods() {
+            if period.until_ms >= from.unix_ms() && period.from_ms <= to.unix_ms() {
+                let why = explain(*period);
+                report.notes.push(format!(
+                    "{why}: those times are refused, but --at takes a timestamp too"
+                ));
+            }
+        }
+        for event in &mut events {
+            let ms_before = Timestamp(event.timestamp).unix_ms().saturating_sub(1);
+            let before = Timestamp(event.timestamp.saturating_sub(1)).as_position();
+            event.before = ambiguous.at(ms_before).map(|_| before.0);
         }
         events.sort_by_key(|event| event.timestamp);
         Ok(BackupReport {
