@@ -82,6 +82,23 @@ pub struct Recovery {
     pub command: String,
     /// What the recovery depends on, and a server can't see.
     pub assumes: String,
+    /// What the plan of the recovery lacks, and what it rests on.
+    #[serde(flatten)]
+    pub findings: Findings,
+}
+
+/// The plan of a recovery, compared with this site.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Findings {
+    /// The log records that would be lost, if they can be counted.
+    pub loss_records: Option<u64>,
+    /// The collections and the users that would be lost.
+    pub lacks: Vec<String>,
+    /// What was listed, and when.
+    pub listed: Option<String>,
+    /// What was read and verified, and when.
+    pub verified: Option<String>,
 }
 
 /// The kinds of copies.
@@ -175,7 +192,7 @@ async fn collect<'c>(
     let (copies, (schedules, _), site, (unapplied_salvages, unasked_for_salvages)) = tokio::try_join!(
         region.coordinator.inspect_copies(&request),
         region.catalog.schedules(),
-        region.status(false).boxed(),
+        region.status_with_plans(is_fresh).boxed(),
         salvages.boxed()
     )?;
     Ok(Facts {
