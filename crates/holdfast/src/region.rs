@@ -4,8 +4,12 @@ use anyhow::{Context, anyhow};
 use bytesize::ByteSize;
 use clap::Subcommand;
 use holdfast_admin::text::Table;
+use holdfast_meta::topology::DEFAULT_GROUP;
 use holdfast_proto::admin::{RegionCommand as Request, method::REGIONS_RUN};
-use holdfast_region::{Applied, GroupStatus, Role, RoleChange, SalvageList, SiteStatus, Verified};
+use holdfast_region::{
+    Applied, FailedOver, GroupPlan, GroupStatus, Role, RoleChange, SalvageList, SiteStatus,
+    Verified,
+};
 use serde_json::{Value, json};
 
 use crate::cli::RemoteFlags;
@@ -23,7 +27,7 @@ pub(crate) enum RegionCommand {
     /// Make the standby site at --server the primary without the old one. Writes that have not arrived
     /// are salvaged when that comes back.
     Failover {
-        /// The replication group, if there are several primaries.
+        /// Only this replication group; by default all groups of the lost site.
         #[arg(long, value_name = "NAME")]
         group: Option<String>,
         /// Confirm that clients no longer reach the old primary.
@@ -32,6 +36,9 @@ pub(crate) enum RegionCommand {
         /// In synchronous mode: fail over although the primary did not wait for this site.
         #[arg(long)]
         force: bool,
+        /// Only show what this site would give as the primary.
+        #[arg(long)]
+        dry_run: bool,
     },
     /// List, write again or discard what a replaced primary had acknowledged and not sent.
     Salvage {
@@ -94,9 +101,10 @@ impl RegionCommand {
                 group,
                 assume_dead,
                 force,
+                dry_run,
             } => (
                 "failover",
-                json!({ "group": group, "assume_dead": assume_dead, "force": force }),
+                json!({ "group": group, "assume_dead": assume_dead, "force": force, "dry_run": dry_run }),
             ),
             Self::Salvage { command } => match command.unwrap_or_default() {
                 SalvageCommand::List => ("salvage/list", json!({})),
@@ -149,22 +157,11 @@ pub(crate) async fn run(
             verified.to_string()
         }
         "switchover" | "failover" => {
-            let change: RoleChange = serde_json::from_str(json).context(unknown)?;
-            if name == "failover" && !change.incomplete.is_empty() {
-                outcome = Err(anyhow!(
-                    "{} is the primary and takes writes, but these collections can't be read: {}",
-                    change.primary,
-                    change.incomplete.join(", ")
-                ));
+            let done: FailedOver = serde_json::from_str(json).context(unknown)?;
+            if let Some(problem) = done.problem() {
+                outcome = Err(anyhow!(problem));
             }
-            if !change.locked.is_empty() {
-                outcome = outcome.and(Err(anyhow!(
-                    "{} is the primary, but it lacks the root key of {}",
-                    change.primary,
-                    change.locked.join("; ")
-                )));
-            }
-            role_change(&change)
+            done.changes().map(|it| role_change(it, &done)).collect()
         }
         "move" => {
             let RoleChange { group, primary, .. } = serde_json::from_str(json).context(unknown)?;
@@ -323,18 +320,36 @@ fn cells(site: &str, group: &GroupStatus) -> [String; 5] {
     ]
 }
 
-fn role_change(change: &RoleChange) -> String {
+fn role_change(change: &RoleChange, done: &FailedOver) -> String {
     let primary = &change.primary;
     let previous = &change.previous;
     let term = change.term;
-    if primary == previous {
-        return format!("{primary} is the primary already, in term {term}\n");
+    let mut text = String::new();
+    if change.group != DEFAULT_GROUP || !done.further.is_empty() {
+        text += &format!("group {}: ", change.group);
     }
-    let mut text = format!("{primary} is the primary of term {term}, after {previous}\n");
+    if primary == previous {
+        return format!("{text}{primary} is the primary already, in term {term}\n");
+    }
+    let is = if done.is_dry_run { "would be" } else { "is" };
+    text += &format!("{primary} {is} the primary of term {term}, after {previous}\n");
     if let Some(time) = &change.complete_until {
         text += &format!(
             "it has all writes up to {time}; `holdfast region salvage` lists later ones when {previous} is back\n"
         );
+    }
+    if let Some(plan) = &change.plan {
+        if done.is_dry_run {
+            text += &format!("{}\n", GroupPlan::join(&[plan]));
+        }
+        text.extend(
+            plan.other_damage
+                .iter()
+                .map(|it| format!("warning: {it}\n")),
+        );
+        for what in &plan.unchecked {
+            text += &format!("warning: it could not check {what}\n");
+        }
     }
     text.extend(change.missing_past.iter().map(|what| missing_past(what)));
     text.extend(change.incomplete.iter().map(|name| incomplete(name)));

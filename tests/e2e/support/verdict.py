@@ -5,6 +5,8 @@ import shlex
 import uuid
 from collections.abc import Callable
 
+from server import wait_until
+
 #: Runs a command against a server, returns its output, and raises if it fails.
 Run = Callable[..., str]
 
@@ -22,3 +24,16 @@ def follow_advice(run: Run, state: str, problem: str) -> None:
     program, *words = shlex.split(concern["remedy"].replace("NAME", uuid.uuid4().hex))
     assert program == "holdfast", found
     run(*words)
+
+
+def printed_command(found: dict, **chosen: object) -> list[str]:
+    """The arguments of a verdict's recovery command, with the values chosen for its words in capitals."""
+    program, *words = shlex.split(found["recovery"]["command"])
+    assert program == "holdfast", found
+    assert chosen.keys() <= set(words), found
+    return [str(chosen.get(word, word)) for word in words]
+
+
+def wait_until_safe(run: Run) -> dict:
+    """Returns the first verdict that is `safe`."""
+    return wait_until("it is safe", lambda: (found := verdict(run))["state"] == "safe" and found, 120, 0.5)

@@ -1,14 +1,20 @@
 //! Forced failover, in which a standby site takes the next term without its primary, and the
 //! removal of a lost standby site.
 
+mod lost;
+mod report;
+
 use std::sync::Arc;
 
 use futures::FutureExt;
-use holdfast_meta::topology::{Failover, Fork, Group, Pairing, Phase, UNKNOWN_REVISION};
-use holdfast_types::{Failure, Timestamp};
+use holdfast_meta::topology::{Failover, Fork, Group, Pairing, Phase, Topology, UNKNOWN_REVISION};
+use holdfast_proto::admin::FailoverRequest;
+use holdfast_types::{Code, Failure, Timestamp};
 
+use self::lost::Choice;
+pub use self::report::FailedOver;
 use crate::{
-    Region, RoleChange,
+    GroupPlan, Region, RoleChange,
     switchover::not_following,
     terms::{
         machine::HOLD_MAX,
@@ -19,34 +25,99 @@ use crate::{
 };
 
 impl Region {
-    /// Makes this site the primary of a group with what it has. The former primary is fenced as soon
-    /// as it hears of that.
+    /// Makes this site the primary of a group, or of all groups of the lost site, with what it has.
+    /// Damage never prevents that, but is in the result. The former primary is fenced as soon as it
+    /// hears of the failover.
     ///
     /// # Errors
-    /// `assume_dead` is not set; a synchronous primary did not wait for this site and `force` is
-    /// not set; or this site has not been seeded.
-    pub async fn failover(
-        &self,
-        group: &str,
-        assume_dead: bool,
-        force: bool,
-    ) -> Result<RoleChange, Failure> {
+    /// No group can be taken: `assume_dead` is not set; a synchronous primary did not wait for this
+    /// site and `force` is not set; or this site has not been seeded.
+    pub async fn failover(&self, request: &FailoverRequest) -> Result<FailedOver, Failure> {
+        let Choice { groups, mut left } = match &request.group {
+            Some(name) => Choice {
+                groups: vec![name.clone()],
+                left: Vec::new(),
+            },
+            None => self.groups_of_lost_site().boxed().await?,
+        };
         let (topology, _) = self.fence.stored().await?;
-        let before = require_group(&topology, group)?;
-        if topology.is_home(before) {
-            return self.already_primary(&topology, before);
+        let mut changes = Vec::new();
+        let mut allowed = Vec::new();
+        let mut refusals = Vec::new();
+        for name in &groups {
+            let group = require_group(&topology, name)?;
+            if topology.is_home(group) {
+                changes.push(self.already_primary(&topology, group)?);
+                continue;
+            }
+            match self.check_failover(&topology, group, request).boxed().await {
+                Ok(()) => allowed.push(group),
+                Err(failure) => refusals.push((name, failure)),
+            }
         }
-        if !assume_dead {
+        if !allowed.is_empty() {
+            let mut plans = self.plans(&topology, true).boxed().await;
+            for group in allowed {
+                let plan = plans.remove(&group.name);
+                match self.carry_out(group, plan, request).boxed().await {
+                    Ok(change) => changes.push(change),
+                    Err(failure) => refusals.push((&group.name, failure)),
+                }
+            }
+        }
+        if changes.is_empty() {
+            return Err(refusals.swap_remove(0).1);
+        }
+        for (name, failure) in refusals {
+            left.push(format!("group {name} has no new primary: {failure}"));
+        }
+        Ok(FailedOver {
+            first: changes.remove(0),
+            further: changes,
+            left,
+            is_dry_run: request.dry_run,
+        })
+    }
+
+    async fn check_failover(
+        &self,
+        topology: &Topology,
+        group: &Group,
+        request: &FailoverRequest,
+    ) -> Result<(), Failure> {
+        if !request.assume_dead && !request.dry_run {
             return Err(Failure::invalid(
                 "a failover leaves behind what the primary has not sent, and a primary that is only cut off goes on \
                  acknowledging. If it runs, use holdfast region switchover; if it is lost, say so with --assume-dead",
             ));
         }
-        if before.phase == Phase::Seeding {
-            return Err(not_following(before));
+        if group.phase == Phase::Seeding {
+            return Err(not_following(group));
         }
-        if !force {
-            self.check_was_partner(&topology, before).boxed().await?;
+        if !request.force {
+            self.check_was_partner(topology, group).boxed().await?;
+        }
+        Ok(())
+    }
+
+    /// Takes over a group that has passed [`Self::check_failover`], unless this is a dry run.
+    async fn carry_out(
+        &self,
+        checked: &Group,
+        plan: Option<GroupPlan>,
+        request: &FailoverRequest,
+    ) -> Result<RoleChange, Failure> {
+        let group = checked.name.as_str();
+        let (topology, _) = self.fence.stored().await?;
+        let before = require_group(&topology, group)?;
+        // An automatic failover may have been faster than the plan.
+        if topology.is_home(before) {
+            let change = self.already_primary(&topology, before)?;
+            return Ok(RoleChange { plan, ..change });
+        }
+        if before.rank() != checked.rank() || before.phase == Phase::Seeding {
+            let problem = "the roles have changed meanwhile: see holdfast region status";
+            return Err(Failure::new(Code::Conflict, problem));
         }
         let followed = self.followed(group).await?.unwrap_or_default();
         let mut term = before.term.max(self.fence.leases_of(group).latest().0);
@@ -61,19 +132,22 @@ impl Region {
             let value = witness.read(&topology, group).await?.value;
             term = term.max(value.map_or(0, |it| it.term));
         }
-        let region = self.clone();
-        let old = before.clone();
-        // Use a separate task, so that the takeover finishes even if the caller disconnects.
-        let taking = tokio::spawn(async move { region.take_over(&old, term + 1).await });
-        let after = taking
-            .await
-            .map_err(|it| Failure::internal(it.to_string()))??;
-        let fence = Arc::clone(&self.fence);
-        drop(tokio::spawn(async move {
-            if let Ok((topology, _)) = fence.stored().await {
-                fence.tell_all(&topology).await;
-            }
-        }));
+        term += 1;
+        if !request.dry_run {
+            let region = self.clone();
+            let old = before.clone();
+            // Use a separate task, so that the takeover finishes even if the caller disconnects.
+            let taking = tokio::spawn(async move { region.take_over(&old, term).await });
+            taking
+                .await
+                .map_err(|it| Failure::internal(it.to_string()))??;
+            let fence = Arc::clone(&self.fence);
+            drop(tokio::spawn(async move {
+                if let Ok((topology, _)) = fence.stored().await {
+                    fence.tell_all(&topology).await;
+                }
+            }));
+        }
         let locked = self
             .locked_among(self.own_keyrings(), &topology, before)
             .await;
@@ -87,7 +161,8 @@ impl Region {
             incomplete: incomplete.into_iter().map(|it| it.name).collect(),
             missing_past: self.missing_past(&followed),
             locked,
-            ..RoleChange::new(&topology, before, after.term)
+            plan,
+            ..RoleChange::new(&topology, before, term)
         })
     }
 

@@ -3,6 +3,7 @@
 use async_trait::async_trait;
 use bytes::Bytes;
 use holdfast_meta::{Txn, TxnOutcome};
+use holdfast_proto::admin::FailoverRequest;
 use holdfast_proxy::Sites;
 use holdfast_types::{ChannelId, Failure};
 use tonic::transport::Channel;
@@ -46,7 +47,13 @@ impl Sites for Region {
         // A change of roles must not stop halfway because its caller has gone.
         let changing = tokio::spawn(async move {
             if is_forced {
-                region.failover(&group, true, true).await.map(drop)
+                let request = FailoverRequest {
+                    group: Some(group),
+                    assume_dead: true,
+                    force: true,
+                    dry_run: false,
+                };
+                Box::pin(region.failover(&request)).await.map(drop)
             } else {
                 region.switchover(&group).await.map(drop)
             }

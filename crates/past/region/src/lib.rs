@@ -26,6 +26,7 @@
 //! | `witness`  | the value at a third site that breaks a tie             |
 //! | `switchover` | a planned change of the primary                       |
 //! | `failover` | one without the old primary                             |
+//! | `plan`     | what this site would give after a failover              |
 //! | `rejoin`   | a bootstrapped server takes the place of its source     |
 //! | `salvage`  | what only the old primary had                           |
 //! | `protection` | what the loss of the primary would mean               |
@@ -50,6 +51,7 @@ mod incomplete;
 mod keys;
 mod partner;
 mod past;
+mod plan;
 mod protection;
 mod records;
 mod region;
@@ -66,12 +68,14 @@ mod verify;
 mod watermark;
 mod witness;
 
+pub use failover::FailedOver;
 pub use fence::Fence;
 pub use follow::Primaries;
 pub use followed::Followed;
 pub use homes::NewGroup;
 pub use keys::SiteKeyring;
 pub use partner::Partner;
+pub use plan::{GroupPlan, LastRecord, SiteCollection};
 pub use protection::Protection;
 pub use region::Region;
 pub use salvage::{Applied, Salvage, SalvageList, SalvagedCollection, UnsavedSalvage};

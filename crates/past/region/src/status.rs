@@ -1,17 +1,20 @@
 //! The role, term and lag of each site, for `holdfast region status` and the metrics.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
-use futures::future::{join_all, try_join_all};
+use futures::{
+    FutureExt,
+    future::{join_all, try_join_all},
+};
 use holdfast_meta::topology::{Group, Phase, Site, Topology};
-use holdfast_proto::admin::{RegionCommand, regions_client::RegionsClient};
-use holdfast_sites::failure_of;
+use holdfast_proto::admin::{GetSites, RegionCommand, regions_client::RegionsClient};
+use holdfast_sites::{Synchronous, failure_of};
 use holdfast_types::{Failure, Timestamp};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use crate::{Followed, Protection, Region};
+use crate::{Followed, GroupPlan, Protection, Region, plan::LISTING_MAX};
 
 /// How long another site may take to answer.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
@@ -93,6 +96,17 @@ pub struct GroupStatus {
     pub problem: String,
     /// Synchronous mode and automatic failover.
     pub protection: Protection,
+    /// What this site would give as the primary, if that was asked. An earlier release does not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plan: Option<GroupPlan>,
+}
+
+impl GroupStatus {
+    /// Whether the settings of this site ask for a standby site that has every acknowledged write.
+    #[must_use]
+    pub fn wants_synchronous(&self) -> bool {
+        self.protection.synchronous != Synchronous::Off
+    }
 }
 
 impl Region {
@@ -101,6 +115,49 @@ impl Region {
     /// # Errors
     /// The metadata store fails.
     pub async fn status(&self, is_local: bool) -> Result<SiteStatus, Failure> {
+        let request = GetSites {
+            local: is_local,
+            ..GetSites::default()
+        };
+        self.gather(&request, BTreeMap::new()).boxed().await
+    }
+
+    /// Answers a request for the status, which may ask for the plans of the sites.
+    ///
+    /// # Errors
+    /// The metadata store fails.
+    pub async fn answer_status(&self, request: &GetSites) -> Result<SiteStatus, Failure> {
+        let plans = match self.topology() {
+            Ok(topology) if request.plan => self.plans(&topology, request.fresh).boxed().await,
+            _ => BTreeMap::new(),
+        };
+        self.gather(request, plans).boxed().await
+    }
+
+    /// The status of all sites, for the verdict. The other sites send their plans, for which they
+    /// list their files anew if `is_fresh`. The plans of this site have only its catalog and its logs,
+    /// as they were before the others were asked.
+    ///
+    /// # Errors
+    /// The metadata store fails.
+    pub async fn status_with_plans(&self, is_fresh: bool) -> Result<SiteStatus, Failure> {
+        let plans = match self.topology() {
+            Ok(topology) => self.contents(&topology).boxed().await,
+            Err(_) => BTreeMap::new(),
+        };
+        let request = GetSites {
+            local: false,
+            plan: true,
+            fresh: is_fresh,
+        };
+        self.gather(&request, plans).boxed().await
+    }
+
+    async fn gather(
+        &self,
+        request: &GetSites,
+        mut plans: BTreeMap<String, GroupPlan>,
+    ) -> Result<SiteStatus, Failure> {
         let key_problems = self.key_problems().await;
         let Some(topology) = self.catalog.snapshot().topology().cloned() else {
             return Ok(SiteStatus {
@@ -114,10 +171,14 @@ impl Region {
         let others = topology
             .sites
             .iter()
-            .filter(|it| !is_local && it.id != me.id);
-        let others = join_all(others.map(|site| self.status_of(site))).await;
+            .filter(|it| !request.local && it.id != me.id);
+        let others = join_all(others.map(|site| self.ask_site(site, request))).await;
         let groups = topology.groups.iter();
-        let groups = try_join_all(groups.map(|group| self.group_status(&topology, group))).await?;
+        let mut groups =
+            try_join_all(groups.map(|group| self.group_status(&topology, group))).await?;
+        for status in &mut groups {
+            status.plan = plans.remove(&status.group);
+        }
         Ok(SiteStatus {
             site: me.name,
             address: me.address,
@@ -140,18 +201,34 @@ impl Region {
     }
 
     pub(crate) async fn status_of(&self, site: &Site) -> SiteStatus {
+        self.ask_site(site, &GetSites::default()).boxed().await
+    }
+
+    async fn ask_site(&self, site: &Site, request: &GetSites) -> SiteStatus {
+        let command = |options: &str| RegionCommand {
+            name: "status".to_owned(),
+            json: format!(r#"{{"local":true{options}}}"#),
+        };
+        let (options, limit) = match (request.plan, request.fresh) {
+            (false, _) => ("", ANSWER_MAX),
+            (true, false) => (r#","plan":true"#, ANSWER_MAX),
+            (true, true) => (r#","plan":true,"fresh":true"#, ANSWER_MAX + LISTING_MAX),
+        };
         let asking = async {
-            let command = RegionCommand {
-                name: "status".to_owned(),
-                json: r#"{"local":true}"#.to_owned(),
-            };
-            let mut client = RegionsClient::new(self.link.connect(&site.address)?);
-            let answer = client.run(command).await;
+            let client = RegionsClient::new(self.link.connect(&site.address)?);
+            let mut client = client.max_decoding_message_size(usize::MAX);
+            let mut answer = client.run(command(options)).await;
+            // An earlier release refuses the options that it does not know.
+            let is_refused =
+                matches!(&answer, Err(status) if status.code() == tonic::Code::InvalidArgument);
+            if is_refused && request.plan {
+                answer = client.run(command("")).await;
+            }
             let answer = answer.map_err(|status| failure_of(&site.address, &status))?;
             serde_json::from_str::<SiteStatus>(&answer.get_ref().json)
                 .map_err(|error| Failure::invalid(format!("its answer is not understood: {error}")))
         };
-        let (theirs, problem) = match timeout(ANSWER_MAX, asking).await {
+        let (theirs, problem) = match timeout(limit, asking).await {
             Ok(Ok(status)) => (status, String::new()),
             Ok(Err(failure)) => (SiteStatus::default(), failure.message),
             Err(_) => (
@@ -192,6 +269,7 @@ impl Region {
             missing_past: Vec::new(),
             problem: String::new(),
             protection: self.protection(&group.name).await?,
+            plan: None,
         };
         let mut restored = Timestamp::MAX;
         for collection in self.incomplete(&group.name) {

@@ -14,7 +14,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Region,
+    GroupPlan, Region,
     terms::{
         known_group,
         lease::gives_lease,
@@ -48,6 +48,9 @@ pub struct RoleChange {
     /// After a failover: the databases whose root keys this site lacks, each with the reason.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub locked: Vec<String>,
+    /// After a failover: what this site had just before. An earlier release does not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plan: Option<GroupPlan>,
 }
 
 impl RoleChange {
@@ -63,6 +66,7 @@ impl RoleChange {
             incomplete: Vec::new(),
             missing_past: Vec::new(),
             locked: Vec::new(),
+            plan: None,
         }
     }
 }

@@ -17,6 +17,7 @@
 //! | `archive`     | verifies and repairs the archive                          |
 //! | `definitions` | the same for the history, the mirror and own backups      |
 //! | `copies`      | the state of backups, second bucket and scrub, in a report |
+//! | `known`       | the known damage, for the plan of a failover              |
 //! | `key_usage`   | how many files need each data key                         |
 //! | `shared`      | verifies the files that a backup or a branch will rely on |
 
@@ -27,6 +28,7 @@ mod copies;
 mod definitions;
 mod findings;
 mod key_usage;
+mod known;
 mod needed;
 mod objects;
 mod options;
@@ -38,6 +40,7 @@ use std::{
     collections::HashMap,
     ops::RangeInclusive,
     sync::{Arc, atomic::AtomicU64},
+    time::Duration,
 };
 
 use async_trait::async_trait;
@@ -106,6 +109,10 @@ pub(crate) struct Scrubber {
     clean_ms: AtomicU64,
     /// When the last full pass that could check everything began.
     full_ms: AtomicU64,
+    /// The monotonic time at which the last quick pass began that could list all collections.
+    listed: Mutex<Option<Duration>>,
+    /// Held while the files are listed for a plan, so that waiting callers share the next listing.
+    listing: tokio::sync::Mutex<()>,
 }
 
 /// Maps the error for a damaged or missing object to `None`. Another part of the pass reports it.

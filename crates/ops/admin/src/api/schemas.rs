@@ -2,7 +2,9 @@
 
 use holdfast_proto::admin::method;
 use holdfast_proxy::SlowRequest;
-use holdfast_region::{Applied, NewGroup, Region, RoleChange, SalvageList, SiteStatus, Verified};
+use holdfast_region::{
+    Applied, FailedOver, NewGroup, Region, RoleChange, SalvageList, SiteStatus, Verified,
+};
 use schemars::{Schema, SchemaGenerator, json_schema};
 
 use crate::bundle::Bundle;
@@ -45,7 +47,7 @@ pub(super) fn answer(path: &str, types: &mut SchemaGenerator) -> Option<Schema> 
         REGIONS_STATUS => types.subschema_for::<SiteStatus>(),
         REGIONS_REJOIN => types.subschema_for::<SiteStatus>(),
         REGIONS_SWITCHOVER => types.subschema_for::<RoleChange>(),
-        REGIONS_FAILOVER => types.subschema_for::<RoleChange>(),
+        REGIONS_FAILOVER => types.subschema_for::<FailedOver>(),
         REGIONS_MOVE_DATABASE => types.subschema_for::<RoleChange>(),
         REGIONS_LIST_SALVAGE => types.subschema_for::<SalvageList>(),
         REGIONS_APPLY_SALVAGE => types.subschema_for::<Vec<Applied>>(),

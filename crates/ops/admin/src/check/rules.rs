@@ -12,7 +12,7 @@ use super::{
     facts::{Facts, Replicated},
 };
 use crate::{
-    shell::option,
+    shell::{operand, option},
     status::{NodeStatus, Status},
 };
 
@@ -189,7 +189,7 @@ fn mistakes(facts: &Facts) -> Vec<Gap> {
             format!("collection {} can't be served: {}", it.name, it.problem),
             format!(
                 "if it is damaged: holdfast store scrub --repair, or else holdfast restore collection {} --from LOCATION/BACKUP",
-                it.name
+                operand(&it.name)
             ),
         ));
     }

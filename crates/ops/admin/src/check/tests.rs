@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use holdfast_meta::ScheduleStep;
-use holdfast_region::{GroupStatus, Protection, Role, SiteStatus};
+use holdfast_region::{GroupPlan, GroupStatus, Protection, Role, SiteStatus};
 use holdfast_settings::{Config, Kind};
 
 use super::{
@@ -34,6 +34,7 @@ pub(crate) fn site(name: &str, role: Role) -> SiteStatus {
                 is_synchronous: true,
                 ..Protection::default()
             },
+            plan: Some(GroupPlan::default()),
         }],
         ..SiteStatus::default()
     }

@@ -26,7 +26,8 @@ import {
  * @param {object} options
  */
 async function takeOver(command, options) {
-  const { primary, complete_until } = await admin(`region/${command}`, options);
+  const { primary, complete_until, plan } = await admin(`region/${command}`, options);
+  for (const problem of plan?.missing ?? []) toast(`${primary} can't give ${problem}`, "bad");
   toast(`${primary} is the primary.${complete_until ? ` It has all writes up to ${complete_until}.` : ""}`);
   refresh();
 }

@@ -11,7 +11,7 @@ use holdfast_storage::{
     imported,
     transfer::Throttle,
 };
-use holdfast_types::{ChannelId, CollectionId, Failure, Lsn, Timestamp};
+use holdfast_types::{ChannelId, Failure, Lsn, Timestamp};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
@@ -106,11 +106,9 @@ impl Pass<'_> {
         imported: &mut Vec<ObjectInfo>,
     ) -> Result<(), Failure> {
         let snapshot = self.service.parts.catalog.snapshot();
-        let metas = self
-            .request
-            .collections
-            .iter()
-            .filter_map(|id| snapshot.collection(CollectionId(*id)));
+        let metas = snapshot
+            .collections_with_hidden()
+            .filter(|meta| self.covers(meta.id));
         let channels: BTreeSet<ChannelId> = metas.flat_map(|meta| meta.shards.clone()).collect();
         let base = self.first.history.present_base(None).await?;
         for channel in channels {

@@ -30,6 +30,7 @@ impl RestoreService {
         let ScrubComponents {
             options, findings, ..
         } = parts.clone();
+        *self.scrubber.listed.lock() = None;
         *self.scrubber.parts.lock() = Some(Arc::new(parts));
         let service = Arc::clone(self);
         let stop = term.token();

@@ -25,6 +25,13 @@ impl Findings {
         )
     }
 
+    /// The damage in the store, without that in the second bucket.
+    pub(super) fn in_store(&self) -> Vec<ScrubFinding> {
+        let known = self.0.lock();
+        let in_store = known.values().filter(|it| !it.in_second_bucket);
+        in_store.cloned().collect()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.0.lock().is_empty()
     }

@@ -73,6 +73,9 @@ impl RestoreService {
     /// # Errors
     /// A backup location of the request can't be opened.
     pub async fn scrub(&self, request: &ScrubRequest) -> Result<ScrubReport, Failure> {
+        if let Some(ms) = request.listed_within_ms {
+            return self.known_damage(Duration::from_millis(ms)).await;
+        }
         for location in &request.locations {
             self.open_location(location).await?;
         }
@@ -212,6 +215,7 @@ impl<'s> Pass<'s> {
             collections,
             ..
         } = &self.request;
+        let began = self.service.parts.clock.monotonic();
         let mut done = Vec::new();
         let mut imported = Vec::new();
         // A later checkpoint would cover what the failed part has not read.
@@ -233,7 +237,9 @@ impl<'s> Pass<'s> {
                     let read = Box::pin(self.scrub_archive(target, channel, &mut imported)).await;
                     done.push(("archive", read.inspect_err(stop_checkpoints)));
                 }
-            } else if !collections.is_empty() {
+            } else if !collections.is_empty() || !self.known.is_empty() {
+                // Known damage that this pass does not find again is forgotten, and may be in
+                // imported files that no manifest names yet.
                 done.push((
                     "archive",
                     Box::pin(self.unflushed_imports(&mut imported)).await,
@@ -272,6 +278,10 @@ impl<'s> Pass<'s> {
                     || !is_covered
                     || found.contains(old.object.as_str())
             });
+            if *only_live && collections.is_empty() {
+                let mut listed = self.service.scrubber.listed.lock();
+                *listed = (*listed).max(Some(began));
+            }
         }
         report.unchecked.extend(failed);
     }

@@ -1,29 +1,62 @@
-//! The command that recovers from a backup or from the second bucket.
+//! The command that recovers from a backup or from the second bucket, on a deployment like this one.
 
 use std::time::Duration;
 
-use super::{Assessment, quoted};
-use crate::verdict::{CopyKind, Recovery};
+use holdfast_settings::Kind;
+
+use super::{Assessment, Facts};
+use crate::{
+    shell::option,
+    verdict::{CopyKind, Findings, Recovery},
+};
 
 impl Assessment<'_> {
     pub(super) fn bootstrap_from(&mut self, kind: CopyKind, source: String, loss_ms: u64) {
+        let (command, preparation) = command(self.facts, kind, &source);
         let keys = if self.facts.is_encrypted {
             " and the root keys outlive"
         } else {
             " outlives"
         };
-        // Only the settings say where a named location is.
-        let is_named = !source.starts_with('/') && !source.contains("://");
-        let settings = if is_named { " --config FILE" } else { "" };
         self.recoveries.push(Recovery {
             kind,
             loss_seconds: Duration::from_millis(loss_ms).as_secs_f64(),
-            command: format!(
-                "holdfast bootstrap --from {} --data-dir NEW_DIR{settings}",
-                quoted(&source)
-            ),
-            assumes: format!("{source}{keys} this site"),
+            command,
+            assumes: format!("{source}{keys} this site{preparation}"),
             source,
+            findings: Findings::default(),
         });
+    }
+}
+
+/// Returns the command, and what must be prepared for it, as the end of a sentence.
+fn command(facts: &Facts<'_>, kind: CopyKind, source: &str) -> (String, &'static str) {
+    let from = option("--from", source);
+    let standalone = format!("holdfast bootstrap {from} --data-dir NEW_DIR");
+    let is_cluster = facts.config.kind == Kind::Node;
+    // Such a server uses the objects of a second bucket where they are.
+    let has_store = facts.config.store.is_separate();
+    match kind {
+        CopyKind::SecondBucket if is_cluster => (
+            format!("holdfast bootstrap {from} --config FILE --assume-dead"),
+            ", FILE and all nodes name it as [store], with another [second_bucket] and an empty etcd, and you start the nodes on empty disks when the command waits for them",
+        ),
+        CopyKind::SecondBucket if has_store => (
+            format!("{standalone} --config FILE --assume-dead"),
+            ", and FILE names it as [store], with another [second_bucket]",
+        ),
+        _ if is_cluster => (
+            format!("holdfast restore cluster {from} --server NEW_CLUSTER"),
+            ", and a new, empty cluster that can read the backup runs at NEW_CLUSTER",
+        ),
+        _ if has_store => (
+            format!("{standalone} --config FILE"),
+            ", and FILE names an empty [store]",
+        ),
+        // Only the settings say where the root keys are, and how a bucket is reached.
+        _ if facts.is_encrypted || !source.starts_with('/') => {
+            (format!("{standalone} --config FILE"), "")
+        }
+        _ => (standalone, ""),
     }
 }

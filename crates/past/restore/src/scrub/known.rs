@@ -1,0 +1,51 @@
+//! Tells the plan of a failover which files of the store are damaged or missing, without reading
+//! them all.
+
+use std::{collections::BTreeSet, sync::atomic::Ordering::Relaxed, time::Duration};
+
+use holdfast_node_api::coordinator::{ScrubReport, ScrubRequest};
+use holdfast_types::{Code, Failure};
+
+use super::Pass;
+use crate::RestoreService;
+
+impl RestoreService {
+    /// Reports the damage that is known. Lists the files of all collections first, unless a pass
+    /// that began within `age_max` has done so.
+    pub(super) async fn known_damage(&self, age_max: Duration) -> Result<ScrubReport, Failure> {
+        let scrubber = &self.scrubber;
+        let Some(parts) = scrubber.parts.lock().clone() else {
+            let problem = "the coordinator is starting or stopping";
+            return Err(Failure::new(Code::Unavailable, problem));
+        };
+        let clock = &self.parts.clock;
+        let since = clock.monotonic().saturating_sub(age_max);
+        let is_outdated = || scrubber.listed.lock().is_none_or(|began| began < since);
+        let mut unchecked = Vec::new();
+        if is_outdated() {
+            let _turn = scrubber.listing.lock().await;
+            if is_outdated() {
+                let request = ScrubRequest {
+                    only_live: true,
+                    ..ScrubRequest::default()
+                };
+                let mut pass = Pass::new(self, request);
+                pass.reads_new = false;
+                unchecked = pass.run().await.unchecked;
+            }
+        }
+        // A lost folder has very many findings, and one for each collection says enough.
+        let mut seen = BTreeSet::new();
+        let mut findings = parts.findings.in_store();
+        findings.retain(|it| seen.insert(it.collections.clone()));
+        let listed = *scrubber.listed.lock();
+        let listed_ago = listed.map(|began| clock.monotonic().saturating_sub(began));
+        Ok(ScrubReport {
+            findings,
+            unchecked,
+            listed_ms: listed_ago.map_or(0, |ago| clock.unix_ms_ago(ago)),
+            verified_ms: scrubber.clean_ms.load(Relaxed),
+            ..ScrubReport::default()
+        })
+    }
+}
