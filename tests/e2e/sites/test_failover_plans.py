@@ -104,3 +104,45 @@ def test_a_failover_names_the_groups_of_a_second_silent_site_and_leaves_them(tmp
         assert homes.roles(west) == {"default": "primary", "eu": "standby"}
         assert west.region("failover", "--assume-dead")["group"] == "eu"
         homes.put(west, "eu", [2])
+
+
+def test_a_site_that_would_not_start_again_is_not_safe(tmp_path, servers):
+    def prepare(site):
+        (tmp_path / f"{site.name}-store").mkdir()
+        site.env["HOLDFAST_STORE__PATH"] = str(tmp_path / f"{site.name}-store")
+
+    with run_regions(tmp_path, servers, env=ENV, prepare=prepare) as regions:
+        east, west = regions.sites
+        regions.add_standby()
+        wait_until_safe(east.operate)
+        [marker] = (tmp_path / "west-store").glob("store-*")
+        marker.unlink()
+        assert f"{marker.name} is missing" in verdict(east.operate)["concerns"][0]["problem"]
+        east.operate("store", "scrub", "--repair")
+        wait_until_safe(east.operate)
+
+        owner = marker.with_name("cluster")
+        owner.write_text("another")
+        assert "belongs to cluster another" in verdict(east.operate)["concerns"][0]["problem"]
+        owner.unlink()
+        east.operate("store", "scrub")
+        wait_until_safe(east.operate)
+        west.kill9()
+        west.start(TIMEOUT).wait_for("standby")
+
+
+def test_the_verdict_counts_the_records_that_a_slow_site_lacks(tmp_path, servers):
+    with run_regions(tmp_path, servers, env=ENV) as regions:
+        east, west = regions.sites
+        create(east)
+        regions.add_standby()
+        west.kill9()
+        west.env["HOLDFAST_REGION__BANDWIDTH_MAX"] = "2000"
+        west.start(TIMEOUT).wait_for("standby")
+        for key in range(10):
+            put(east, range(10 * key, 10 * key + 10), "x" * 50_000)
+        found = verdict(east.operate)
+        east.kill9()
+        run_holdfast(*printed_command(found), timeout=TIMEOUT)
+        lost = 10 - len(rows(west)) // 10
+        assert 0 < lost <= found["recovery"]["loss_records"] <= 10

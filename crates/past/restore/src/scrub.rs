@@ -16,6 +16,7 @@
 //! | `sources`     | where a good copy of an object may be                     |
 //! | `archive`     | verifies and repairs the archive                          |
 //! | `definitions` | the same for the history, the mirror and own backups      |
+//! | `markers`     | the objects by which a process knows its store            |
 //! | `copies`      | the state of backups, second bucket and scrub, in a report |
 //! | `known`       | the known damage, for the plan of a failover              |
 //! | `key_usage`   | how many files need each data key                         |
@@ -29,6 +30,7 @@ mod definitions;
 mod findings;
 mod key_usage;
 mod known;
+mod markers;
 mod needed;
 mod objects;
 mod options;
@@ -54,7 +56,9 @@ use holdfast_storage::{
 use holdfast_types::{ChannelId, Failure, Lsn};
 use parking_lot::Mutex;
 
-pub use self::{findings::Findings, options::ScrubOptions, sources::used_locations};
+pub use self::{
+    findings::Findings, markers::Markers, options::ScrubOptions, sources::used_locations,
+};
 pub(crate) use self::{objects::is_index, pass::Pass};
 
 /// Fetches copies for repairs from the logs and from other sites. An unreadable copy counts as
@@ -93,6 +97,8 @@ pub struct ScrubComponents {
     pub locations: Vec<String>,
     /// Whether the logs are archived.
     pub has_archive: bool,
+    /// What a start looks for in the store, if that is separate from the metadata.
+    pub markers: Option<Markers>,
     /// Receives the damage that is known.
     pub findings: Findings,
 }

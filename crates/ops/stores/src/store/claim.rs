@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context, bail};
 use bytes::Bytes;
 use holdfast_meta::{MetaError, MetaStore, Txn, store::Expect};
-use holdfast_storage::StorageError;
+use holdfast_storage::{StorageError, Store};
 use holdfast_wal_protocol::messages::ClusterId;
 use object_store::{Error, ObjectStore, ObjectStoreExt, path::Path as Location};
 
@@ -21,9 +21,6 @@ const STORE: &str = "cluster/store";
 const IDENTITY: &str = "cluster";
 /// Maximum size of the [`IDENTITY`] object. A valid one is smaller.
 const IDENTITY_BYTES_MAX: u64 = 128;
-/// Content of the store's marker object: an explanation for people who find it.
-const NOTE: &str =
-    "By this object the processes of a Holdfast cluster know its object store. Keep it.\n";
 
 /// A store as this process is configured to use it.
 pub(crate) struct StoreLocation<'p> {
@@ -110,7 +107,8 @@ pub(crate) async fn check_claim(
         };
         // The object comes first, because a recorded object must exist. If several processes do
         // this at the same time, one of the objects is recorded and the others are ignored.
-        let put = location.objects.put(&record.object(), NOTE.into()).await;
+        let note = Store::MARKER_NOTE.into();
+        let put = location.objects.put(&record.object(), note).await;
         put.with_context(|| location.name.clone())?;
         let txn = Txn::new()
             .expect(STORE, Expect::Absent)
@@ -123,6 +121,20 @@ pub(crate) async fn check_claim(
 }
 
 impl crate::StoreConfig {
+    /// The name of the object that a process must find in the store when it starts. `None` if the
+    /// store needs none.
+    ///
+    /// # Errors
+    /// The metadata can't be read.
+    pub async fn marker(&self, meta: &dyn MetaStore) -> anyhow::Result<Option<String>> {
+        if !self.is_separate() {
+            return Ok(None);
+        }
+        let found = meta.get(STORE).await.context("metadata")?;
+        let record = found.map(|it| Record::read(&it.value)).transpose()?;
+        Ok(record.map(|it| it.object().to_string()))
+    }
+
     /// Whether these keys of a metadata store say that their server has its objects here.
     pub fn is_recorded_in(&self, keys: &BTreeMap<String, Bytes>) -> bool {
         let record = keys.get(STORE).and_then(|value| Record::read(value).ok());
@@ -150,7 +162,6 @@ pub(crate) async fn identity(location: &StoreLocation<'_>) -> anyhow::Result<Opt
 #[cfg(test)]
 mod tests {
     use holdfast_meta::MemoryStore;
-    use holdfast_storage::Store;
     use object_store::local::LocalFileSystem;
 
     use super::*;

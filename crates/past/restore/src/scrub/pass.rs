@@ -252,6 +252,9 @@ impl<'s> Pass<'s> {
                     .inspect_err(stop_checkpoints),
             ));
         }
+        if !target.is_second && collections.is_empty() {
+            done.push(("markers", Box::pin(self.scrub_markers(target)).await));
+        }
         let place = if target.is_second {
             "second bucket"
         } else {

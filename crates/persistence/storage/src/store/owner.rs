@@ -18,6 +18,34 @@ pub(crate) const OWNER: &str = "cluster";
 const NAME_BYTES_MAX: usize = 128;
 
 impl Store {
+    /// Content of the object by which a cluster knows its store: an explanation for people who find
+    /// it.
+    pub const MARKER_NOTE: &'static str =
+        "By this object the processes of a Holdfast cluster know its object store. Keep it.\n";
+
+    /// Whether the store has the marker object of this name.
+    ///
+    /// # Errors
+    /// The store is unreachable.
+    pub async fn has_marker(&self, name: &str) -> Result<bool, StorageError> {
+        match self.objects.head(&Location::from(name)).await {
+            Ok(_) => Ok(true),
+            Err(Error::NotFound { .. }) => Ok(false),
+            Err(error) => Err(StorageError::of_store("head", &name, error)),
+        }
+    }
+
+    /// Writes the marker object of this name.
+    ///
+    /// # Errors
+    /// The store is unreachable.
+    pub async fn put_marker(&self, name: &str) -> Result<(), StorageError> {
+        let place = Location::from(name);
+        let put = self.objects.put(&place, Self::MARKER_NOTE.into()).await;
+        put.map(drop)
+            .map_err(|error| StorageError::of_store("put", &name, error))
+    }
+
     /// Makes sure that this cluster owns the store. An empty store becomes its own.
     ///
     /// Without conditional puts, two clusters that start at the same moment may not notice each
