@@ -22,7 +22,7 @@ use holdfast_proxy::Proxy;
 use holdfast_query_node::{Membership, QueryNodeService};
 use holdfast_recovery::second_bucket::Copier;
 use holdfast_region::{Fence, Primaries, Region};
-use holdfast_restore::scrub::{Findings, ScrubComponents};
+use holdfast_restore::scrub::{Findings, Markers, ScrubComponents};
 use holdfast_routing::LocalCoordinator;
 use holdfast_runtime::{Clock, CpuPool, MemoryBudget, MemoryKind, Shutdown, SteadyClock};
 use holdfast_settings::{Config, ConfiguredRole, machine};
@@ -390,12 +390,17 @@ impl Process<'_> {
             proxy: proxy.clone(),
             shutdown: shutdown.clone(),
         };
+        let marker = config.store.marker(&**meta).await?;
         let scrub = ScrubComponents {
             options: config.scrub.clone(),
             replicas: Arc::new(region.clone()),
             second_bucket: second_bucket.progress(),
             locations: config.store.backup_locations.keys().cloned().collect(),
             has_archive: config.stream_node.archive,
+            markers: marker.map(|object| Markers {
+                object,
+                cluster: self.site.cluster.clone(),
+            }),
             findings: reporter.findings.clone(),
         };
         drop(
