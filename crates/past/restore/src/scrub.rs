@@ -16,7 +16,9 @@
 //! | `sources`     | where a good copy of an object may be                     |
 //! | `archive`     | verifies and repairs the archive                          |
 //! | `definitions` | the same for the history, the mirror and own backups      |
+//! | `markers`     | the objects by which a process knows its store            |
 //! | `copies`      | the state of backups, second bucket and scrub, in a report |
+//! | `known`       | the known damage, for the plan of a failover              |
 //! | `key_usage`   | how many files need each data key                         |
 //! | `shared`      | verifies the files that a backup or a branch will rely on |
 
@@ -27,6 +29,8 @@ mod copies;
 mod definitions;
 mod findings;
 mod key_usage;
+mod known;
+mod markers;
 mod needed;
 mod objects;
 mod options;
@@ -38,6 +42,7 @@ use std::{
     collections::HashMap,
     ops::RangeInclusive,
     sync::{Arc, atomic::AtomicU64},
+    time::Duration,
 };
 
 use async_trait::async_trait;
@@ -51,7 +56,9 @@ use holdfast_storage::{
 use holdfast_types::{ChannelId, Failure, Lsn};
 use parking_lot::Mutex;
 
-pub use self::{findings::Findings, options::ScrubOptions, sources::used_locations};
+pub use self::{
+    findings::Findings, markers::Markers, options::ScrubOptions, sources::used_locations,
+};
 pub(crate) use self::{objects::is_index, pass::Pass};
 
 /// Fetches copies for repairs from the logs and from other sites. An unreadable copy counts as
@@ -90,6 +97,8 @@ pub struct ScrubComponents {
     pub locations: Vec<String>,
     /// Whether the logs are archived.
     pub has_archive: bool,
+    /// What a start looks for in the store, if that is separate from the metadata.
+    pub markers: Option<Markers>,
     /// Receives the damage that is known.
     pub findings: Findings,
 }
@@ -106,6 +115,10 @@ pub(crate) struct Scrubber {
     clean_ms: AtomicU64,
     /// When the last full pass that could check everything began.
     full_ms: AtomicU64,
+    /// The monotonic time at which the last quick pass began that could list all collections.
+    listed: Mutex<Option<Duration>>,
+    /// Held while the files are listed for a plan, so that waiting callers share the next listing.
+    listing: tokio::sync::Mutex<()>,
 }
 
 /// Maps the error for a damaged or missing object to `None`. Another part of the pass reports it.
