@@ -18,6 +18,7 @@
 //! | `region`            | shows the sites, and changes their roles                          |
 //! | `bootstrap`         | a server from a backup or from its object store                   |
 //! | `scrub`             | verifies and repairs stored objects                               |
+//! | `second_bucket`     | renews a second bucket that is refused                            |
 //! | `store_check`       | what a bucket supports                                            |
 //! | `trim`              | gives up history                                                  |
 //! | `certs`             | certificates for trying out TLS                                   |
@@ -55,6 +56,7 @@ mod reload;
 mod roles;
 mod rows;
 mod scrub;
+mod second_bucket;
 mod server;
 mod site;
 mod standalone;

@@ -11,7 +11,8 @@ use holdfast_settings::{Config, Kind, Sources, machine};
 
 use crate::{
     Host, backups, bootstrap, certs, changes, cli, copy, ctl, export, import, jobs, keys,
-    kubernetes, region, reload, rows, scrub, server, standalone, store_check, trim, upgrade,
+    kubernetes, region, reload, rows, scrub, second_bucket, server, standalone, store_check, trim,
+    upgrade,
 };
 
 /// Runs a command line, which begins with the program's name, and returns its exit code.
@@ -77,6 +78,9 @@ fn run(host: &dyn Host, cli: cli::Cli) -> anyhow::Result<()> {
         cli::Command::Store {
             command: cli::StoreCommand::Erase(flags),
         } => print(&runtime(None)?.block_on(trim::erase(&flags))?),
+        cli::Command::Store {
+            command: cli::StoreCommand::RenewSecondBucket(server),
+        } => print(&runtime(None)?.block_on(second_bucket::renew(&server))?),
         cli::Command::Backup { server, command } => answer(backups::backup(host, &server, command)),
         cli::Command::Restore { server, command } => {
             answer(backups::restore(host, &server, command))

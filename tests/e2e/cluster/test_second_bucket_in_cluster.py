@@ -9,6 +9,7 @@ from backups import Operator, moment
 from cluster import ALL_ROLES, run_cluster, share_folder
 from pymilvus import MilvusClient
 from recovery import Ledger, keys
+from rest_rows import create, put
 from second_bucket import LOCATION, report, wait_for_second
 from server import run_holdfast, wait_until
 
@@ -70,3 +71,40 @@ def test_a_cluster_on_a_folder_comes_back_from_what_two_coordinators_have_copied
         books.write(client)
         client.flush("books")
         assert keys(client, "books") == list(range(30))
+
+
+@pytest.mark.slow
+def test_a_cluster_that_went_back_to_snapshots_of_all_disks_refuses_its_second_bucket(cluster, tmp_path):
+    second = tmp_path / "second"
+    disks = [cluster.etcd.data_dir, cluster.s3.path, *(node.data_dir for node in cluster.nodes)]
+
+    def while_stopped(action):
+        for node in cluster.nodes:
+            node.kill9()
+        cluster.etcd.stop()
+        for number, disk in enumerate(disks):
+            action(disk, tmp_path / f"snapshot-{number}")
+        cluster.etcd.start()
+        cluster.start_missing()
+
+    def go_back(disk, snapshot):
+        shutil.rmtree(disk)
+        shutil.copytree(snapshot, disk)
+
+    def problems():
+        return str([report(node).get("second_bucket") for node in cluster.nodes])
+
+    node = cluster.nodes[0]
+    create(node)
+    put(node, [0], "both")
+    wait_for_second(cluster.nodes, second)
+    while_stopped(shutil.copytree)
+    put(node, [1], "abandoned")
+    wait_for_second(cluster.nodes, second)
+    while_stopped(go_back)
+    put(node, [2], "new")
+    wait_until("it is refused", lambda: "renew-second-bucket" in problems(), timeout=120)
+
+    other = next(it for it in cluster.nodes if it is not cluster.active_coordinator())
+    assert f"kept in {second}/kept/" in Operator(other, None).run("store", "renew-second-bucket")
+    wait_for_second(cluster.nodes, second)

@@ -6,13 +6,16 @@ use bytes::Bytes;
 use holdfast_access::Principal;
 use holdfast_admission::{audit::Event, recovery};
 use holdfast_meta::Work;
-use holdfast_node_api::coordinator::{CollectionName, PurgeHistoryRequest, TrimHistoryRequest};
+use holdfast_node_api::coordinator::{
+    CollectionName, InspectCopiesRequest, PurgeHistoryRequest, TrimHistoryRequest,
+};
 use holdfast_proto::{
     admin::{self as pb, job::Outcome, method, trim::What},
     backup::{self, logins_from_wire},
 };
 use holdfast_restore::scrub::used_locations;
-use holdfast_types::{Code, Failure, backup::Logins};
+use holdfast_storage::second_bucket;
+use holdfast_types::{Code, Failure, Timestamp, backup::Logins};
 
 use crate::{
     AdminService,
@@ -169,6 +172,33 @@ impl AdminService {
             freed_bytes: done.freed_bytes,
             begin: done.begin,
         })
+    }
+
+    pub(crate) async fn renew_second_bucket(&self) -> Result<pb::RenewedSecondBucket, Failure> {
+        let region = &self.region;
+        let request = InspectCopiesRequest::default();
+        let copies = region.coordinator.inspect_copies(&request).await?;
+        if copies.second_bucket_lag_ms.is_none() {
+            return Err(Failure::invalid(
+                "this server has no second bucket: set second_bucket.location",
+            ));
+        }
+        let now = Timestamp::from_unix_ms(region.clock.unix_ms());
+        let renewing = second_bucket::renew(&*self.meta, now);
+        // The move may take hours, which must not keep this process from stopping.
+        let stop = region.shutdown.token();
+        let renewed = stop.run_until_cancelled(renewing).await;
+        let (location, folder) = renewed.ok_or_else(|| {
+            let problem =
+                "this process stops, and the renewal goes on without it: repeat the command";
+            Failure::new(Code::Unavailable, problem)
+        })??;
+        let kept = if self.config.store.backup_locations.contains_key(&location) {
+            format!("the folder {folder} of the location {location}")
+        } else {
+            format!("{}/{folder}", location.trim_end_matches('/'))
+        };
+        Ok(pb::RenewedSecondBucket { kept })
     }
 }
 

@@ -21,6 +21,7 @@
 //! | `channel/<id>/epoch`                 | the epoch of a channel's owner, and who claimed it |
 //! | `channel/<id>/ceiling`               | timestamp up to which reads may have been answered |
 //! | `channel/<id>/checkpoint`            | where a replay of a channel's log begins           |
+//! | `channel/<id>/starts`                | where its owners began, for the second bucket      |
 //! | `manifest/<collection>/<shard>`      | pointer to a shard's newest manifest               |
 //! | `protected/<collection>/<timestamp>` | when a read at that timestamp was last seen        |
 //! | `restoring/<collection>`             | its data is being restored, and clients do not see it |
@@ -34,6 +35,7 @@
 //! | `coordinator/scrubbed`               | when the last scrub began, if it left no damage    |
 //! | `coordinator/scrubbing`              | how far an unfinished scrub has come               |
 //! | `coordinator/backup-locations`       | where the last backups went                        |
+//! | `coordinator/second-bucket`          | the stamps of the second bucket, and its refusal   |
 //! | `file-resource/<name>`               | a file of words that analyzers can name            |
 //! | `member/<node>`                      | a process of the cluster, while it is alive        |
 //! | `wal/level/<node>`                   | the highest format level that a log-node knows     |
@@ -128,6 +130,8 @@ pub const BACKUP_LOCATIONS: &str = "coordinator/backup-locations";
 
 /// Prefix of the records of the backups that this server has made or tested.
 pub const BACKUP_RECORDS: &str = "coordinator/backup/";
+/// Key of the stamps of the second bucket, and of its refusal. The `storage` crate defines the value.
+pub const LINEAGE: &str = "coordinator/second-bucket";
 /// Key of the id allocator.
 pub const NEXT_ID: &str = "ids/next";
 /// Prefix of the receipts of recent schema changes.
@@ -225,6 +229,24 @@ pub fn channel_checkpoint(channel: ChannelId) -> String {
 pub fn checkpoint_channel(key: &str) -> Option<ChannelId> {
     let id = key.strip_prefix(CHANNELS)?.strip_suffix("/checkpoint")?;
     id.parse().ok().map(ChannelId)
+}
+
+/// Key of the positions at which a channel's owners began. The `storage` crate defines the value.
+#[must_use]
+pub fn channel_starts(channel: ChannelId) -> String {
+    format!("channel/{:020}/starts", channel.0)
+}
+
+/// Whether a key is made by [`channel_starts`].
+#[must_use]
+pub fn is_channel_starts(key: &str) -> bool {
+    key.starts_with(CHANNELS) && key.ends_with("/starts")
+}
+
+/// Whether a key is [`LINEAGE`], or is made by [`channel_starts`].
+#[must_use]
+pub fn is_of_lineage(key: &str) -> bool {
+    key == LINEAGE || is_channel_starts(key)
 }
 
 /// Prefix of the pointers of a collection's shards.

@@ -9,7 +9,11 @@
 //! | module        | responsibility                                                   |
 //! |---------------|------------------------------------------------------------------|
 //! | `claim`       | which stores may be a second bucket, and of whom                 |
-//! | `divergence`  | refuses a second bucket that has records which the server lost   |
+//! | `lineage`     | what the metadata remember of the server's own history           |
+//! | `stamp`       | the point of that history up to which it may have data           |
+//! | `comparison`  | whether it has only that history                                 |
+//! | `refusal`     | leaves it alone otherwise, until an operator renews it           |
+//! | `kept`        | moves a refused copy aside                                       |
 //! | `state`       | the metadata that it has, and the history that a change makes    |
 //! | `definitions` | the task that copies definitions                                 |
 //! | `records`     | the task that copies a channel's archive                         |
@@ -24,20 +28,25 @@
 //!
 //! **Invariant:** a manifest is put after all its objects, a record after those that a bootstrap needs,
 //! and a base of all collections after its manifests.
+//! **Invariant:** whatever a server could lose by going back is put after a stamp that shows that loss.
 //! **Invariant:** no other work waits for it, and it holds nothing back in the first store.
 
 mod claim;
+mod comparison;
 mod definitions;
-mod divergence;
 mod files;
 mod first_rows;
 mod garbage;
 mod imports;
+mod kept;
 mod keyrings;
+mod lineage;
 mod pending;
 mod progress;
 mod records;
+mod refusal;
 mod rewind;
+mod stamp;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -58,9 +67,9 @@ use holdfast_types::{ChannelId, Failure, Lsn, Timestamp};
 use object_store::ObjectStore;
 use tokio::sync::Mutex;
 
-use self::{files::Files, progress::Task, records::Records, state::State};
+use self::{comparison::Contents, files::Files, progress::Task, records::Records, state::State};
 use crate::{
-    Manifests, Mirror, Store,
+    Manifests, Mirror, StorageError, Store,
     archive::{Archive, ArchivedRecord},
     history::History,
     mirror::Position,
@@ -69,7 +78,10 @@ use crate::{
 
 pub use claim::location;
 pub(crate) use claim::promote;
+pub use kept::is_kept;
+pub use lineage::start_of_owner;
 pub use progress::{Progress, Status};
+pub use refusal::{RENEW_COMMAND, renew};
 pub(crate) use state::is_about_first_store;
 
 /// The pauses after failures.
@@ -137,6 +149,16 @@ pub struct SecondBucket {
     pub progress: Progress,
 }
 
+/// One start of the copier.
+struct Writer {
+    /// The random id in its stamps.
+    id: u64,
+    /// Whether it has claimed the bucket before.
+    has_claimed: bool,
+    /// Whether it has found the bucket to have only this server's history.
+    has_compared: bool,
+}
+
 /// The state that the copy tasks share while the bucket is claimed and the metadata watch has no
 /// gap.
 struct Session<'s> {
@@ -148,6 +170,10 @@ struct Session<'s> {
     timeline: Timeline,
     /// The timeline of the mirror, which only a bootstrap changes.
     mirror_timeline: u64,
+    /// See [`Writer::id`].
+    writer: u64,
+    /// Held while a stamp is made.
+    stamping: Mutex<()>,
     /// Stays locked until a change has reached the second bucket, so that no task sees a state that
     /// is ahead of the bucket.
     state: Mutex<State>,
@@ -164,10 +190,15 @@ impl SecondBucket {
     pub async fn run(&self) -> Infallible {
         let running = async {
             let mut pause = BACKOFF;
-            let mut was_claimed = false;
+            let (high, low) = uuid::Uuid::new_v4().as_u64_pair();
+            let mut writer = Writer {
+                id: high ^ low,
+                has_claimed: false,
+                has_compared: false,
+            };
             loop {
                 self.progress.behind(Task::Opening);
-                let Err(failure) = Box::pin(self.session(&mut was_claimed)).await;
+                let Err(failure) = Box::pin(self.session(&mut writer)).await;
                 self.progress.failed(Task::Opening, &failure);
                 pause.wait().await;
             }
@@ -181,19 +212,25 @@ impl SecondBucket {
 
     /// Reads what the second bucket has, and runs all copy tasks until a failure requires starting
     /// over.
-    async fn session(&self, was_claimed: &mut bool) -> Result<Infallible, Failure> {
-        let second = Arc::new(Store::without_cache(self.server.connect().await?));
-        let cluster = claim::owner(&*self.meta, self.server.cluster().await?).await?;
-        claim::claim(&second, &cluster, *was_claimed).await?;
-        *was_claimed = true;
-        claim::note_location(&second, self.server.location()).await?;
+    async fn session(&self, writer: &mut Writer) -> Result<Infallible, Failure> {
+        Box::pin(self.renew_if_asked()).await?;
+        let (second, cluster) = self.connect().await?;
+        let is_empty = claim::claim(&second, &cluster, writer.has_claimed).await?;
+        writer.has_claimed = true;
+        self.check_not_refused(is_empty).await?;
         self.progress.note_claim(&second, &cluster);
 
         // Read the second bucket first, so that up-to-date metadata can't appear to be behind it.
         let mirror = Mirror::new(Arc::clone(&second));
         let manifests = Manifests::new(Arc::clone(&self.meta), Arc::clone(&second));
         let history = History::new(Arc::new(manifests));
-        let (before, mut files) = tokio::try_join!(mirror.read(), Files::find(&second))?;
+        let (stamp, mut files) = tokio::try_join!(stamp::read(&second), Files::find(&second))?;
+        // A damaged catalog is reported after the comparison, or the scrub would repair one of another history.
+        let (before, damage) = match mirror.read().await {
+            Err(damage @ StorageError::Damaged { .. }) => (None, Some(damage)),
+            read => (read?, None),
+        };
+        let stamps = stamp::of_bucket(stamp, before.as_ref().map(|it| &it.keys))?;
         let present = self.meta.range("").await?;
         let timeline = history.timeline().await?;
         let revision = present.revision;
@@ -203,15 +240,6 @@ impl SecondBucket {
             .as_ref()
             .map(|it| Timeline::from_keys(&it.keys))
             .transpose()?;
-        if position
-            > Some(Position {
-                timeline: mirror_timeline,
-                revision,
-            })
-            || parent.is_some_and(|it| it.number > timeline.number)
-        {
-            return Err(claim::has_more("schemas"));
-        }
         // Don't rewind a bucket from before a bootstrap: it may have data that this server lost and
         // so never salvaged.
         let forks = match before
@@ -221,6 +249,8 @@ impl SecondBucket {
             Some(before) => rewind::forks(&before.keys, &present, &self.channels.now())?,
             None => BTreeMap::new(),
         };
+        let state = State::new(before.map(|before| before.keys));
+        let needs_stamp = stamp.is_none() || stamps.is_empty() || state.differs_from(&present);
         let session = Session {
             parts: self,
             second,
@@ -229,10 +259,45 @@ impl SecondBucket {
             cluster,
             timeline,
             mirror_timeline,
-            state: Mutex::new(State::new(before.map(|before| before.keys))),
+            writer: writer.id,
+            stamping: Mutex::default(),
+            state: Mutex::new(state),
             records: parking_lot::Mutex::default(),
             copied_keys: parking_lot::Mutex::default(),
         };
+        let bucket = Contents {
+            stamps: &stamps,
+            catalog: position.zip(parent),
+            files: &files,
+            forks: &forks,
+        };
+        // What is left in a bucket that was wiped under this writer is its own.
+        let is_wiped = writer.has_compared && stamps.is_empty() && position.is_none();
+        if !is_wiped && let Some(reason) = Box::pin(session.compare(&bucket, &present)).await? {
+            return Err(self.refuse(reason).await);
+        }
+        writer.has_compared = true;
+        if let Some(damage) = damage {
+            return Err(damage.into());
+        }
+        claim::note_location(&session.second, self.server.location()).await?;
+        // A server that went back, and lost nothing but upkeep, uses the last revisions again.
+        let at = Position {
+            timeline: mirror_timeline,
+            revision,
+        };
+        let outdated = if position > Some(at) {
+            session.mirror.names_after(at).await?
+        } else {
+            Vec::new()
+        };
+        if stamps.is_empty() && stamp.is_some() {
+            session.second.delete_named(stamp::OBJECT).await?;
+        }
+        if needs_stamp {
+            Box::pin(session.stamp()).await?;
+        }
+
         let mut earlier = parent.filter(|it| it.number < timeline.number);
         if let Some(seeded) =
             earlier.take_if(|_| position.is_some_and(|at| at.timeline == mirror_timeline))
@@ -245,14 +310,13 @@ impl SecondBucket {
             Box::pin(session.rewind(&forks, &present)).await?;
             files = Files::find(&session.second).await?;
         }
-        files.check_not_ahead(&present)?;
 
         let channels = self.channels.now().into_iter();
         let opening = channels.map(|id| Records::open(&session, id, earlier, &present.items));
         let opening: Vec<_> = opening.collect();
         let opened = try_join_all(opening).await?;
         session.records.lock().extend(opened);
-        session.catch_up(present, earlier).await?;
+        session.catch_up(present, earlier, outdated).await?;
         files.report_absent(&session).await;
         self.progress.opened();
 
@@ -262,6 +326,13 @@ impl SecondBucket {
             ended = Box::pin(session.copy_records()) => ended,
             () = self.progress.loss() => Err(Failure::invalid("it has lost objects, which are being copied again")),
         }
+    }
+
+    /// Returns the second bucket, and the name by which this server claims it.
+    async fn connect(&self) -> Result<(Arc<Store>, String), Failure> {
+        let second = Arc::new(Store::without_cache(self.server.connect().await?));
+        let cluster = claim::owner(&*self.meta, self.server.cluster().await?).await?;
+        Ok((second, cluster))
     }
 
     fn now(&self) -> Timestamp {

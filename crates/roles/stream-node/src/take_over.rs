@@ -7,6 +7,7 @@ use std::{pin::pin, sync::Arc, time::Duration};
 
 use futures::{Stream, StreamExt, TryStreamExt, future, stream};
 use holdfast_meta::EpochClaim;
+use holdfast_storage::second_bucket::start_of_owner;
 use holdfast_types::{ChannelId, Code, Coded, Failure, Lsn};
 use holdfast_wal::{WalEntry, WalError};
 use tokio::task::JoinHandle;
@@ -109,6 +110,10 @@ async fn open(
             .into()
     })?;
     let (checkpoint, watermark) = stored?;
+    let start = start_of_owner(claim.store(), id, last).await;
+    if let Some((key, payload)) = start.map_err(Failure::from)? {
+        claim.put(key, &payload).await?;
+    }
     watch.lap("recover");
     let was_hot = held.is_some();
     let replay_after = checkpoint.stored().await;

@@ -4,12 +4,14 @@
 use std::{path::Path, sync::Arc};
 
 use anyhow::{Context, ensure};
-use futures::TryStreamExt;
+use futures::{StreamExt, TryStreamExt, stream::BoxStream};
 use holdfast_meta::{FormatLevel, keys::FORMAT_LEVEL};
 use holdfast_settings::Config;
-use holdfast_storage::{Mirror, Store};
+use holdfast_storage::{Mirror, Store, second_bucket::is_kept};
 use holdfast_stores::{DataDir, StoreConfig, StoreKind};
-use object_store::{ObjectStore, ObjectStoreExt, WriteMultipart, local::LocalFileSystem};
+use object_store::{
+    ObjectMeta, ObjectStore, ObjectStoreExt, WriteMultipart, local::LocalFileSystem,
+};
 
 use super::{
     Intent, Summary, Ties, cache_folder, check_configured, target::NewDirectory,
@@ -65,8 +67,7 @@ async fn fill(
     intent: Intent,
 ) -> anyhow::Result<(Summary, Ties)> {
     if has_own_objects {
-        let bytes = objects_of(from)?
-            .list(None)
+        let bytes = list(&*objects_of(from)?)
             .try_fold(0, |sum, object| std::future::ready(Ok(sum + object.size)))
             .await?;
         let empty = config
@@ -102,12 +103,18 @@ pub(super) fn objects_of(store: &StoreConfig) -> anyhow::Result<Arc<dyn ObjectSt
     })
 }
 
+/// Lists the objects of a store, without the refused copies that a second bucket keeps aside.
+fn list(store: &dyn ObjectStore) -> BoxStream<'static, object_store::Result<ObjectMeta>> {
+    let is_own = |it: &ObjectMeta| std::future::ready(!is_kept(it.location.as_ref()));
+    store.list(None).try_filter(is_own).boxed()
+}
+
 /// Copies all objects into a folder.
 async fn copy(from: &StoreConfig, folder: &Path) -> anyhow::Result<()> {
     let source = objects_of(from)?;
     std::fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
     let target = LocalFileSystem::new_with_prefix(folder)?.with_fsync(true);
-    let mut listed = source.list(None);
+    let mut listed = list(&*source);
     while let Some(object) = listed.try_next().await? {
         let name = object.location;
         let copying = async {

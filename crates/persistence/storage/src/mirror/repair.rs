@@ -119,6 +119,13 @@ impl Mirror {
         }
         Ok(true)
     }
+
+    /// Returns the names of the objects in the timeline of `at` that have a later revision.
+    pub(crate) async fn names_after(&self, at: Position) -> Result<Vec<String>, StorageError> {
+        let mut names = self.names().await?;
+        names.retain(|name| name.timeline == at.timeline && name.revision > at.revision);
+        Ok(names.iter().map(Name::to_string).collect())
+    }
 }
 
 fn server_of(present: &Range) -> Option<ServerId> {

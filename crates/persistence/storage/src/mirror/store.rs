@@ -22,7 +22,7 @@ use async_trait::async_trait;
 use futures::StreamExt;
 use holdfast_meta::{
     MetaError, MetaStore, Range, Txn, TxnOutcome, Versioned, WatchStream,
-    keys::{LAST_CHANGE, NEXT_ID, RESTORING},
+    keys::{LAST_CHANGE, NEXT_ID, RESTORING, is_channel_starts, is_of_lineage},
 };
 use parking_lot::Mutex;
 use tokio::{sync, task::JoinSet, time::sleep};
@@ -457,11 +457,11 @@ fn is_note_of_restore(change: &KeyChange) -> bool {
 }
 
 /// The keys that a transaction changes and the mirror has. Ids are left out: a bootstrap continues
-/// far above them.
+/// far above them. So are the starts of owners, because a take-over must not need the object store.
 fn mirrored_changes(txn: &Txn) -> Vec<KeyChange> {
     let puts = txn.puts.iter().map(|(key, value)| (key, Some(value)));
     let all = puts.chain(txn.deletes.iter().map(|key| (key, None)));
-    all.filter(|(key, _)| is_mirrored(key) && *key != NEXT_ID)
+    all.filter(|(key, _)| is_mirrored(key) && *key != NEXT_ID && !is_channel_starts(key))
         .map(|(key, value)| KeyChange {
             key: key.clone(),
             revision: 0,
@@ -473,7 +473,7 @@ fn mirrored_changes(txn: &Txn) -> Vec<KeyChange> {
 #[async_trait]
 impl MetaStore for MirroredStore {
     async fn get(&self, key: &str) -> Result<Option<Versioned>, MetaError> {
-        if is_mirrored(key) && key != NEXT_ID {
+        if is_mirrored(key) && key != NEXT_ID && !is_of_lineage(key) {
             self.0.settle_for_read(key).await?;
         }
         self.0.inner.get(key).await

@@ -8,6 +8,7 @@ use futures::StreamExt;
 use holdfast_meta::{MetaStore, keys, origin::Origin};
 use holdfast_types::Failure;
 
+use super::stamp;
 use crate::{StorageError, Store, store::OWNER};
 
 /// The name of the object that marks a store as a second bucket.
@@ -16,6 +17,8 @@ const MARKER: &str = "second-bucket";
 /// The name of the object that records the second bucket's location, which distinguishes the bucket
 /// from a copy of it.
 const LOCATION: &str = "second-bucket.location";
+/// The objects that make a store the second bucket of a cluster.
+pub(super) const OBJECTS: [&str; 3] = [MARKER, LOCATION, OWNER];
 /// Separates the cluster id from the server's own id in the marker of an isolated server.
 const ISOLATED: &str = ", isolated as ";
 
@@ -51,9 +54,15 @@ pub(super) async fn note_location(second: &Store, at: &str) -> Result<(), Storag
 }
 
 /// Makes sure that the store is the second bucket of this cluster. Claims a store that is empty, or
-/// that this process claimed earlier (`was_claimed`) and that has been wiped since.
-pub(super) async fn claim(second: &Store, cluster: &str, was_claimed: bool) -> Result<(), Failure> {
-    if !is_ours(second, cluster).await? {
+/// that this process claimed earlier (`was_claimed`) and that has been wiped since. Returns whether
+/// it was empty or wiped.
+pub(super) async fn claim(
+    second: &Store,
+    cluster: &str,
+    was_claimed: bool,
+) -> Result<bool, Failure> {
+    let is_new = !is_ours(second, cluster).await?;
+    if is_new {
         let first = second.objects().list(None).next().await;
         let first = match first {
             None | Some(Err(object_store::Error::NotFound { .. })) => None,
@@ -73,7 +82,8 @@ pub(super) async fn claim(second: &Store, cluster: &str, was_claimed: bool) -> R
     }
     // Also write the owner object, so that the bucket can be the cluster's store after a bootstrap.
     let id = cluster.split_once(ISOLATED).map_or(cluster, |(id, _)| id);
-    Ok(second.claim(id).await?)
+    second.claim(id).await?;
+    Ok(is_new)
 }
 
 /// Whether the store has the marker of this cluster.
@@ -99,16 +109,9 @@ pub(super) async fn is_ours(second: &Store, cluster: &str) -> Result<bool, Failu
 pub(crate) async fn promote(store: &Store) -> Result<bool, StorageError> {
     let is_second = store.has_named(MARKER).await?;
     if is_second {
+        store.delete_named(stamp::OBJECT).await?;
         store.delete_named(LOCATION).await?;
         store.delete_named(MARKER).await?;
     }
     Ok(is_second)
-}
-
-/// Returns the error for a second bucket that has later data than the server.
-pub(super) fn has_more(what: &str) -> Failure {
-    Failure::invalid(format!(
-        "it has later {what} than this server, which went back to an older state, so it is left as it is: bootstrap \
-         from it to get them back, or choose an empty bucket, prefix or folder"
-    ))
 }

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::{
     BACKOFF, Session, Task,
     progress::count_gap,
-    state::{Observed, Puts},
+    state::{Observed, Puts, needs_stamp},
 };
 use crate::{
     history::{self, Kind},
@@ -31,11 +31,12 @@ const DATING_MAX: Duration = Duration::from_secs(2);
 
 impl Session<'_> {
     /// Brings the second bucket's definitions up to `present`. `earlier` is the bucket's timeline,
-    /// if the metadata were bootstrapped since.
+    /// if the metadata were bootstrapped since. The objects in `outdated` would hide `present`.
     pub(super) async fn catch_up(
         &self,
         present: Range,
         earlier: Option<Timeline>,
+        outdated: Vec<String>,
     ) -> Result<(), Failure> {
         if let Some(earlier) = earlier {
             history::carry_over(&self.second, earlier, self.timeline.number, |_| true).await?;
@@ -48,6 +49,9 @@ impl Session<'_> {
         self.put_history(&puts).await?;
         let at = Position { timeline, revision };
         self.mirror.write_complete(at, state.complete()).await?;
+        for name in outdated {
+            self.second.delete_named(&name).await?;
+        }
         self.parts.progress.done(Task::Definitions);
         Ok(self.mirror.delete_old(timeline).await?)
     }
@@ -95,6 +99,9 @@ impl Session<'_> {
             let mut pause = BACKOFF;
             loop {
                 let putting = async {
+                    if puts.definitions.iter().any(|it| needs_stamp(&it.key)) {
+                        self.stamp().await?;
+                    }
                     self.put_history(&puts).await?;
                     let changes = puts.definitions.clone();
                     self.mirror

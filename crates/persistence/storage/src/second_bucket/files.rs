@@ -9,7 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryStreamExt, future::BoxFuture, stream};
-use holdfast_meta::{Range, keys};
+use holdfast_meta::keys;
 use holdfast_types::{
     ChannelId, Code, CollectionId, Failure, Lsn, ManifestVersion, ShardId, Timestamp,
 };
@@ -24,7 +24,6 @@ use crate::{
     archive::FlushMark,
     codec,
     history::{Entry, Kind},
-    manifests,
     paths::{self, ObjectName},
     store::location,
     transfer::{Destination, Throttle, copy_lacking},
@@ -55,6 +54,8 @@ pub(super) struct Files {
     pub(super) copied_bases: BTreeSet<Entry>,
     /// Whether no such base is left to look at, so that a round needs no listing of the history.
     pub(super) are_bases_copied: bool,
+    /// The manifests that were new at the last stamp.
+    stamped: BTreeSet<ObjectPath>,
     /// The last flush marks and the last base that this session has written.
     marks: BTreeMap<ChannelId, FlushMark>,
     base: Option<Shards>,
@@ -89,23 +90,6 @@ impl Files {
     pub(super) fn request_base(&mut self) {
         self.base = None;
         self.is_base_requested = true;
-    }
-
-    /// Refuses a second bucket with a later state of a collection than the `present` metadata. A
-    /// bootstrap would prefer that state to all that are copied from now on.
-    pub(super) fn check_not_ahead(&self, present: &Range) -> Result<(), Failure> {
-        for item in &present.items {
-            if keys::collection_id(&item.key).is_some_and(|id| self.dropped.contains(&id)) {
-                return Err(claim::has_more("schemas"));
-            }
-            if item.key.starts_with(keys::MANIFESTS)
-                && let Ok((shard, pointer)) = manifests::parse(&item.key, &item.value)
-                && (self.newest.get(&shard)).is_some_and(|(newest, _)| *newest > pointer.version)
-            {
-                return Err(claim::has_more(&format!("manifests of shard {shard}")));
-            }
-        }
-        Ok(())
     }
 
     /// Copies files and deletes garbage, until the store has lost its marker or its definitions.
@@ -224,6 +208,7 @@ impl Files {
             }
         }
         self.report_absent(session).await;
+        self.stamp(session, &lacking).await?;
         let copies = lacking.iter().map(|(shard, manifest)| {
             let previous = self.newest.get(shard).map(|(_, path)| path.clone());
             let shard = *shard;
@@ -271,6 +256,25 @@ impl Files {
         }
         let lost = failure.map_or(pending_result, Err)?;
         Box::pin(self.give_up(session, lost)).await
+    }
+
+    /// Makes a stamp if one of these manifests is new to the second bucket.
+    async fn stamp(
+        &mut self,
+        session: &Session<'_>,
+        manifests: &BTreeMap<ShardId, ObjectInfo>,
+    ) -> Result<(), Failure> {
+        let mut new = BTreeSet::new();
+        for (shard, manifest) in manifests {
+            if self.newest.get(shard).map(|(_, path)| path) != Some(&manifest.path) {
+                new.insert(manifest.path.clone());
+            }
+        }
+        if !new.is_subset(&self.stamped) {
+            session.stamp().await?;
+            self.stamped = new;
+        }
+        Ok(())
     }
 
     fn has(&self, shard: ShardId, manifest: &ObjectInfo) -> bool {
@@ -415,6 +419,7 @@ impl Session<'_> {
 }
 
 impl Destination for Session<'_> {
+    /// The bucket has only this server's history, in which no name is used twice. The size shows damage.
     fn has<'a>(&'a self, object: &'a ObjectInfo) -> BoxFuture<'a, Result<bool, Failure>> {
         Box::pin(async move { Ok(self.second.size(&object.path).await? == Some(object.size)) })
     }

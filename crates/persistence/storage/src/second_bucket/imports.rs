@@ -13,6 +13,11 @@ use crate::{ObjectInfo, imported};
 impl Session<'_> {
     /// Copies the files of the record at `lsn`, or notes that they are left out.
     pub(super) async fn copy_import(&self, lsn: Lsn, files: &[ObjectInfo]) -> Result<(), Failure> {
+        if files.is_empty() {
+            return Ok(());
+        }
+        // The files arrive before their record, so the end of the archive does not show them.
+        self.stamp().await?;
         match self.copy_objects(files).await {
             Err(failure) if failure.code == Code::Corrupt => {}
             copied => return copied,

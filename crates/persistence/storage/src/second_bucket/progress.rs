@@ -130,6 +130,11 @@ impl Progress {
         *self.claimed.lock() = Some((Arc::clone(store), cluster.to_owned()));
     }
 
+    /// Keeps the scrub away from a bucket that is refused.
+    pub(super) fn forget_claim(&self) {
+        *self.claimed.lock() = None;
+    }
+
     /// Keeps the metrics up to date. [`Self::status`] returns a status until this future is
     /// dropped.
     pub(super) async fn publish(&self) -> Infallible {

@@ -14,11 +14,11 @@ use futures::{
 };
 use holdfast_meta::{Versioned, keys};
 use holdfast_runtime::MemoryKind;
-use holdfast_types::{ChannelId, Code, Failure, Lsn};
+use holdfast_types::{ChannelId, Code, Epoch, Failure, Lsn};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{BACKOFF, Session, Task, claim, progress::count_gap, state};
+use super::{BACKOFF, Session, Task, progress::count_gap, state};
 use crate::{
     archive::{Archive, ArchiveError, ArchivedRecord, FlushMark},
     imported,
@@ -52,6 +52,8 @@ struct Positions {
     /// The last record up to `copied` that the second bucket lacks. Cleared when a flush mark
     /// covers it.
     missing: Option<Lsn>,
+    /// The epoch of the last record that a stamp was made for.
+    stamped: Option<Epoch>,
     /// The checkpoint of the manifests that were last copied.
     flushed: Lsn,
     /// Positions after `copied`, each with a lower bound of when it was acknowledged.
@@ -100,18 +102,12 @@ impl Records {
         if let Some(earlier) = earlier {
             let old = Archive::new(Arc::clone(&session.second), earlier, channel);
             let last = old.list().await?.last();
-            if last > first.list().await?.fork() {
-                return Err(claim::has_more(&format!("records of channel {channel}")));
-            }
             old.fork(timeline.number, last).await?;
         }
         let second = Archive::new(Arc::clone(&session.second), timeline, channel);
         let listing = second.list().await?;
         let mut copied = listing.last();
         let mut missing = listing.last_missing();
-        if copied > Lsn(0) {
-            Box::pin(session.check_not_diverged(channel, copied)).await?;
-        }
         let key = keys::channel_checkpoint(channel);
         let stored = present.iter().find(|item| item.key == key);
         let checkpoint = stored.map_or(Lsn(0), |item| state::checkpoint(&key, &item.value).0);
@@ -169,6 +165,7 @@ impl Records {
         session: &Session<'_>,
         mark: &FlushMark,
     ) -> Result<(), Failure> {
+        self.stamp_gap(session).await?;
         self.second.put_mark(mark).await?;
         let mut positions = self.positions.lock();
         if positions
@@ -177,6 +174,28 @@ impl Records {
             .is_some()
         {
             session.parts.progress.done(Task::Gap(self.channel));
+        }
+        Ok(())
+    }
+
+    /// Makes a stamp before the first record of each owner.
+    async fn stamp_owner(
+        &self,
+        session: &Session<'_>,
+        epoch: Option<Epoch>,
+    ) -> Result<(), Failure> {
+        let stamped = self.positions.lock().stamped;
+        if stamped != epoch {
+            session.stamp().await?;
+            self.positions.lock().stamped = epoch;
+        }
+        Ok(())
+    }
+
+    /// Makes a stamp if records were skipped, whose owners are not known.
+    async fn stamp_gap(&self, session: &Session<'_>) -> Result<(), Failure> {
+        if self.has_gap() {
+            session.stamp().await?;
         }
         Ok(())
     }
@@ -275,6 +294,8 @@ impl Records {
                     let budget = &session.parts.budget;
                     let _memory = budget.charge(MemoryKind::Wal, 2 * bytes as u64);
                     session.wait_for_keyrings(&records).await?;
+                    let epoch = records.last().map(|record| record.epoch);
+                    self.stamp_owner(session, epoch).await?;
                     match copy_imported(session, &records).await {
                         Ok(()) => {
                             self.second.put(records).await?;
@@ -341,6 +362,7 @@ impl Records {
             let _memory = budget.charge(MemoryKind::Wal, 2 * bytes as u64);
             session.wait_for_keyrings(&records).await?;
             copy_imported(session, &records).await?;
+            self.stamp_gap(session).await?;
             self.second.backfill(records).await?;
             gap.next = last.next();
         }

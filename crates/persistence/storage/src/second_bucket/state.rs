@@ -187,6 +187,14 @@ impl State {
         new.filter_map(recorded).collect()
     }
 
+    /// Whether `present` differs from this state in a key that [needs a stamp](needs_stamp).
+    pub(super) fn differs_from(&self, present: &Range) -> bool {
+        let known = self.definitions.values().filter(|it| needs_stamp(&it.key));
+        let present = present.items.iter().filter(|it| needs_stamp(&it.key));
+        let known = known.map(|it| (&it.key, it.value.as_ref()));
+        !known.eq(present.map(|it| (&it.key, Some(&it.value))))
+    }
+
     /// Whether the state has every key in `stored`, at the same or a later revision.
     pub(super) fn has_all(&self, stored: &Range) -> bool {
         stored.items.iter().all(|item| {
@@ -239,7 +247,8 @@ impl State {
         for Event { key, value } in events {
             let stored = self.definitions.get(key).and_then(|old| old.value.clone());
             self.set(key, revision, value.as_ref());
-            if is_copied(key) {
+            // A stamp is copied by the task that makes it.
+            if is_copied(key) && key != keys::LINEAGE {
                 let key = key.clone();
                 let value = value.clone();
                 puts.definitions.push(KeyChange {
@@ -415,6 +424,14 @@ pub(super) fn checkpoint(key: &str, value: &Bytes) -> (Lsn, Timestamp) {
 
 fn is_copied(key: &str) -> bool {
     is_mirrored(key) && !is_about_first_store(key)
+}
+
+/// Whether a server that goes back behind a change of this key has lost something. The other keys
+/// change at every start, or as time passes.
+pub(super) fn needs_stamp(key: &str) -> bool {
+    let is_upkeep =
+        key == keys::NEXT_ID || key.starts_with(keys::HISTORY) || keys::is_of_lineage(key);
+    is_copied(key) && !is_upkeep
 }
 
 /// Whether a key describes only the first store, and so must not be copied. The second bucket has

@@ -1,5 +1,6 @@
 //! A second bucket beside a first one, in virtual time: what arrives, what stays, and what is refused.
 
+mod histories;
 mod imports;
 mod owner;
 mod seeded;
@@ -57,6 +58,7 @@ struct FakeServer {
     second: Arc<FaultyStore>,
     cluster: &'static str,
     last: AtomicU64,
+    epoch: AtomicU64,
 }
 
 #[async_trait]
@@ -109,14 +111,22 @@ async fn wipe(bucket: &FaultyStore, folder: &str) {
 
 impl World {
     async fn new(cluster: &'static str, second: Arc<FaultyStore>) -> Self {
-        let first = bucket();
-        let meta = Arc::new(MemoryStore::new());
+        Self::over(cluster, Arc::new(MemoryStore::new()), bucket(), second).await
+    }
+
+    async fn over(
+        cluster: &'static str,
+        meta: Arc<MemoryStore>,
+        first: Arc<FaultyStore>,
+        second: Arc<FaultyStore>,
+    ) -> Self {
         let store = Arc::new(Store::without_cache(first.clone()));
         let last = AtomicU64::new(0);
         let server = Arc::new(FakeServer {
             second,
             cluster,
             last,
+            epoch: AtomicU64::new(1),
         });
         Self {
             catalog: Catalog::open(meta.clone(), Timestamp(1)).await.unwrap(),
@@ -180,6 +190,8 @@ impl World {
             cluster: "ours".to_owned(),
             timeline: crate::timeline::Timeline::anonymous(0),
             mirror_timeline: 0,
+            writer: 1,
+            stamping: Mutex::default(),
             state: Mutex::new(state),
             records: parking_lot::Mutex::default(),
             copied_keys: parking_lot::Mutex::default(),
@@ -213,8 +225,8 @@ impl World {
         let lsn = Lsn(self.server.last.fetch_add(1, Ordering::SeqCst) + 1);
         let record = ArchivedRecord {
             lsn,
-            epoch: Epoch(1),
-            payload: Bytes::from(lsn.to_string()),
+            epoch: Epoch(self.server.epoch.load(Ordering::SeqCst)),
+            payload: Bytes::from(format!("{lsn} at {}", self.parts.clock.unix_ms())),
         };
         let archive = Archive::new(
             Arc::clone(self.parts.manifests.store()),
@@ -485,7 +497,7 @@ async fn stores_of_others_and_one_that_has_more_are_left_as_they_are() {
     let second = Arc::clone(&world.server.second);
     for (cluster, store, expect) in [
         ("theirs", &second, "the second bucket of cluster ours"),
-        ("ours", &second, "it has later schemas"),
+        ("ours", &second, "it has later records, schemas or files"),
         ("ours", &world.first, "is not marked as a second bucket"),
     ] {
         let before = objects(store, "").await;

@@ -1,0 +1,19 @@
+//! `holdfast store renew-second-bucket`: ends the refusal of a second bucket.
+
+use holdfast_proto::admin::{Empty, method::CLUSTER_RENEW_SECOND_BUCKET};
+
+use crate::cli::RemoteFlags;
+
+/// Runs the command. Returns its output.
+pub(crate) async fn renew(server: &RemoteFlags) -> anyhow::Result<String> {
+    let client = server.connect().await?;
+    let reply = client.call(CLUSTER_RENEW_SECOND_BUCKET, Empty {}).await?;
+    let kept = reply.kept;
+    if server.json {
+        return Ok(format!("{:#}\n", serde_json::json!({ "kept": kept })));
+    }
+    Ok(format!(
+        "the refused copy is kept in {kept}, where `holdfast bootstrap` can read it until you delete it\n\
+         a new copy is being made: see `holdfast ctl status`\n"
+    ))
+}
