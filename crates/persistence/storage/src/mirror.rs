@@ -68,6 +68,7 @@ pub(crate) const LOG_NODES: &str = "wal/node/";
 /// record what the history lacks are mirrored too, because a bootstrap continues the history.
 pub(crate) fn is_mirrored(key: &str) -> bool {
     key == keys::CLUSTER_ID
+        || keys::is_of_lineage(key)
         || key == crate::history::COMPLETE
         || key.starts_with(crate::history::UNRECEIVED)
         || !NOT_MIRRORED.iter().any(|prefix| key.starts_with(prefix))

@@ -65,6 +65,7 @@ pub(super) async fn run(api: &Api, cx: &mut Context<'_>, path: &str, request: By
         CLUSTER_LIST_SLOW_REQUESTS(_) => to_json(admin.proxy.slow_requests()),
         CLUSTER_GROW_CHANNELS(it) => admin.add_channels(it.count).await.map(|()| it)?,
         CLUSTER_SCRUB_STORE(it) => pb::ScrubStoreReply { json: to_json(admin.scrub(it).await?).json },
+        CLUSTER_RENEW_SECOND_BUCKET(_) => admin.renew_second_bucket().await?,
         UPGRADE_STATUS(_) => upgrade::status(&*admin.meta).await?,
         UPGRADE_FINISH(_) => admin.finish_upgrade().await?,
         REGIONS_STATUS(it) => to_json(region.status(it.local).await?),
