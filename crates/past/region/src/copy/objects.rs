@@ -76,6 +76,9 @@ struct Download<'c> {
     turns: &'c Semaphore,
 }
 
+/// A [`Download`] that takes a file for the same only if it has the same hash.
+struct Verifying<'c>(Download<'c>);
+
 /// Keeps an object from being copied twice at once: both a record and a manifest name the files of an
 /// import.
 struct InFlight<'c> {
@@ -112,11 +115,41 @@ impl Destination for Download<'_> {
     }
 
     fn copy<'a>(&'a self, object: &'a ObjectInfo) -> BoxFuture<'a, Result<(), Failure>> {
+        self.copy_unless_in(self, object)
+    }
+}
+
+impl Destination for Verifying<'_> {
+    fn has<'a>(&'a self, object: &'a ObjectInfo) -> BoxFuture<'a, Result<bool, Failure>> {
+        Box::pin(async move {
+            if !self.0.has(object).await? {
+                return Ok(false);
+            }
+            match self.0.copier.store().verify(object).await {
+                Ok(()) => Ok(true),
+                Err(StorageError::Damaged { .. } | StorageError::NotFound { .. }) => Ok(false),
+                Err(error) => Err(Failure::from(error)),
+            }
+        })
+    }
+
+    fn copy<'a>(&'a self, object: &'a ObjectInfo) -> BoxFuture<'a, Result<(), Failure>> {
+        self.0.copy_unless_in(self, object)
+    }
+}
+
+impl Download<'_> {
+    /// Copies an object, unless `here` has it by the time that its turn comes.
+    fn copy_unless_in<'a>(
+        &'a self,
+        here: &'a dyn Destination,
+        object: &'a ObjectInfo,
+    ) -> BoxFuture<'a, Result<(), Failure>> {
         let mut missing = Missing::new(self.all, object.size);
         Box::pin(async move {
             let _turn = self.turns.acquire().await;
             let _in_flight = InFlight::begin(self.copier, &object.path).await;
-            if self.has(object).await? {
+            if here.has(object).await? {
                 return Ok(());
             }
             let parts = self.copier.download(object);
@@ -171,6 +204,19 @@ impl Copier {
         let copier = self;
         let turns = &self.transfers;
         transfer::copy_lacking(objects, &Download { copier, all, turns }, OBJECTS).await
+    }
+
+    /// Like [`Self::copy_lacking`], but also replaces files with other bytes. A primary that went back
+    /// to a snapshot has used their names again.
+    pub(crate) async fn copy_differing(
+        &self,
+        objects: &[ObjectInfo],
+        all: &AtomicU64,
+    ) -> Result<bool, Failure> {
+        let copier = self;
+        let turns = &self.transfers;
+        let download = Verifying(Download { copier, all, turns });
+        transfer::copy_lacking(objects, &download, OBJECTS).await
     }
 
     /// Copies files that records wait for, ahead of all that are queued.

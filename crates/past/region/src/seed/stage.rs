@@ -159,9 +159,9 @@ pub(super) async fn stage(copier: &Copier, missing: &AtomicU64) -> Result<Seed, 
     let mut copies = Vec::new();
     for (at, fetched) in manifests.into_iter().enumerate() {
         copies.push(async move {
-            // Check even the files that local manifests name, because they may be lost.
+            // Check even the files that local manifests name, because they may be lost, or of another history.
             let files: Vec<_> = fetched.manifest.objects().cloned().collect();
-            let damaged = match copier.copy_lacking(&files, missing).await {
+            let damaged = match copier.copy_differing(&files, missing).await {
                 Err(failure) if is_damage(&failure) => {
                     Box::pin(copy_intact(copier, &fetched.manifest, missing)).await?
                 }
@@ -229,7 +229,7 @@ async fn copy_intact(
     let objects: Vec<_> = manifest.objects().cloned().collect();
     let mut failed = Vec::new();
     for one in objects.chunks(1) {
-        match copier.copy_lacking(one, missing).await {
+        match copier.copy_differing(one, missing).await {
             Err(failure) if is_damage(&failure) => failed.push((one[0].path.clone(), failure)),
             copied => copied.map(drop)?,
         }
