@@ -24,6 +24,10 @@ use crate::{
 /// from the second bucket must not require the first store.
 const FIRST_STORE: &str = "cluster/store";
 
+/// Prefixes of the keys that change at every start, or as time passes: the next id, the epoch of the
+/// workers, and the inventory of the history.
+const UPKEEP: [&str; 3] = [keys::NEXT_ID, "worker/", keys::HISTORY];
+
 /// The objects to write for a batch of changes: first the notes and the history, then the
 /// definitions.
 #[derive(Debug, Default)]
@@ -426,11 +430,9 @@ fn is_copied(key: &str) -> bool {
     is_mirrored(key) && !is_about_first_store(key)
 }
 
-/// Whether a server that goes back behind a change of this key has lost something. The other keys
-/// change at every start, or as time passes.
+/// Whether a server that goes back behind a change of this key has lost something.
 pub(super) fn needs_stamp(key: &str) -> bool {
-    let is_upkeep =
-        key == keys::NEXT_ID || key.starts_with(keys::HISTORY) || keys::is_of_lineage(key);
+    let is_upkeep = UPKEEP.iter().any(|it| key.starts_with(it)) || keys::is_of_lineage(key);
     is_copied(key) && !is_upkeep
 }
 
