@@ -69,6 +69,7 @@ pub(crate) const LOG_NODES: &str = "wal/node/";
 pub(crate) fn is_mirrored(key: &str) -> bool {
     key == keys::CLUSTER_ID
         || key == crate::history::AMBIGUOUS
+        || keys::is_of_lineage(key)
         || key == crate::history::COMPLETE
         || key.starts_with(crate::history::UNRECEIVED)
         || !NOT_MIRRORED.iter().any(|prefix| key.starts_with(prefix))

@@ -24,6 +24,10 @@ use crate::{
 /// from the second bucket must not require the first store.
 const FIRST_STORE: &str = "cluster/store";
 
+/// Prefixes of the keys that change at every start, or as time passes: the next id, the epoch of the
+/// workers, and the inventory of the history.
+const UPKEEP: [&str; 3] = [keys::NEXT_ID, "worker/", keys::HISTORY];
+
 /// The objects to write for a batch of changes: first the notes and the history, then the
 /// definitions.
 #[derive(Debug, Default)]
@@ -187,6 +191,14 @@ impl State {
         new.filter_map(recorded).collect()
     }
 
+    /// Whether `present` differs from this state in a key that [needs a stamp](needs_stamp).
+    pub(super) fn differs_from(&self, present: &Range) -> bool {
+        let known = self.definitions.values().filter(|it| needs_stamp(&it.key));
+        let present = present.items.iter().filter(|it| needs_stamp(&it.key));
+        let known = known.map(|it| (&it.key, it.value.as_ref()));
+        !known.eq(present.map(|it| (&it.key, Some(&it.value))))
+    }
+
     /// Whether the state has every key in `stored`, at the same or a later revision.
     pub(super) fn has_all(&self, stored: &Range) -> bool {
         stored.items.iter().all(|item| {
@@ -239,7 +251,8 @@ impl State {
         for Event { key, value } in events {
             let stored = self.definitions.get(key).and_then(|old| old.value.clone());
             self.set(key, revision, value.as_ref());
-            if is_copied(key) {
+            // A stamp is copied by the task that makes it.
+            if is_copied(key) && key != keys::LINEAGE {
                 let key = key.clone();
                 let value = value.clone();
                 puts.definitions.push(KeyChange {
@@ -415,6 +428,12 @@ pub(super) fn checkpoint(key: &str, value: &Bytes) -> (Lsn, Timestamp) {
 
 fn is_copied(key: &str) -> bool {
     is_mirrored(key) && !is_about_first_store(key)
+}
+
+/// Whether a server that goes back behind a change of this key has lost something.
+pub(super) fn needs_stamp(key: &str) -> bool {
+    let is_upkeep = UPKEEP.iter().any(|it| key.starts_with(it)) || keys::is_of_lineage(key);
+    is_copied(key) && !is_upkeep
 }
 
 /// Whether a key describes only the first store, and so must not be copied. The second bucket has
