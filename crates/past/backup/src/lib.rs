@@ -21,6 +21,7 @@
 //! | [`delete`]     | deletes a backup, and the objects that no other one needs           |
 //! | `holds`        | tell the schedules of other servers that a backup is being restored |
 //! | `transition`   | moves what only old backups need to a cheaper storage class         |
+//! | [`plan`]       | what a recovery from a backup or another copy would give            |
 //! | [`restore`]    | a new collection from a backup or a state: a copy, or a branch      |
 //! | [`own`]        | backups in the server's own store, and what they keep from deletion |
 //! | `copies`       | second copies of their documents and manifests                      |
@@ -43,6 +44,7 @@ mod holds;
 mod layout;
 pub mod location;
 pub mod own;
+pub mod plan;
 pub mod progress;
 mod renewal;
 mod repair;
@@ -62,6 +64,7 @@ pub use holds::Hold;
 pub use layout::{MARKER, OBJECTS};
 pub use location::{Lifecycle, Location, OpenLocation};
 pub use own::OwnBackups;
+pub use plan::{PlannedCollection, RecoveryPlan, Shortfall};
 pub use progress::Progress;
 pub use restore::{BackedUpPart, Placement, RestoreTarget};
 pub use transition::StorageClass;
