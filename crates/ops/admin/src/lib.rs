@@ -25,6 +25,7 @@
 //! | [`requirements`] | whether one process can do its work                            |
 //! | `process_status` | collects the reports of all processes                          |
 //! | [`bundle`]       | the files of a bug report                                      |
+//! | `shell`          | puts values into printed commands                              |
 //! | [`text`]         | tables and reports as text for people                          |
 //! | [`http`]         | a client for the HTTP endpoints of a process                   |
 
@@ -49,6 +50,7 @@ pub mod rows;
 mod schedules;
 pub mod scrub;
 mod service;
+mod shell;
 pub mod status;
 mod tasks;
 #[cfg(any(test, feature = "testing"))]

@@ -11,7 +11,10 @@ use super::{
     Check, Finding, Tier,
     facts::{Facts, Replicated},
 };
-use crate::status::{NodeStatus, Status};
+use crate::{
+    shell::option,
+    status::{NodeStatus, Status},
+};
 
 pub(crate) const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 /// Maximum age of the last good backup. It lets a daily schedule miss one run.
@@ -168,7 +171,7 @@ fn mistakes(facts: &Facts) -> Vec<Gap> {
                     "this site took over without {}",
                     group.missing_past.join(", and ")
                 ),
-                "start the former primary, or give it up with: holdfast region remove",
+                "start the former primary, or give it up with: holdfast region remove SITE",
             ));
         }
     }
@@ -205,7 +208,8 @@ pub(crate) fn add_schedule<'n>(taken: impl Iterator<Item = &'n str>, location: &
         name = format!("daily{number}");
     }
     format!(
-        "holdfast backup schedule add {name} --every 1d --keep daily=14 --test-restore-every 7d --to {location}"
+        "holdfast backup schedule add {name} --every 1d --keep daily=14 --test-restore-every 7d {}",
+        option("--to", location)
     )
 }
 
