@@ -21,8 +21,8 @@ use holdfast_storage::{
     Uncommitted,
 };
 use holdfast_types::{
-    ChannelId, Code, CollectionId, Failure, IndexId, Lsn, Namespace, PartitionId, SegmentId,
-    ShardId, Timestamp,
+    ChannelId, CollectionId, Failure, IndexId, Lsn, Namespace, PartitionId, SegmentId, ShardId,
+    Timestamp,
 };
 
 use crate::{
@@ -100,60 +100,6 @@ struct Copy {
 }
 
 impl Location {
-    /// Checks that every object of these collections exists with the right size, and returns them.
-    /// That is quick, and finds most damage before anything is copied.
-    ///
-    /// # Errors
-    /// `Corrupt` with the first object that is missing or truncated; or the location is
-    /// unreachable.
-    pub async fn check_objects(
-        &self,
-        backup: &Backup,
-        collections: &[&BackedUpCollection],
-    ) -> Result<Vec<ObjectPath>, Failure> {
-        let mut needed: Vec<(ObjectInfo, &BackedUpCollection)> = Vec::new();
-        for collection in collections {
-            for manifest in self.manifests(collection).await {
-                let manifest =
-                    manifest.map_err(|f| f.within(self.whole_name(backup, collection)))?;
-                let objects = manifest.iter().flat_map(Manifest::objects);
-                needed.extend(objects.map(|object| (object.clone(), *collection)));
-            }
-        }
-        let objects: Vec<&ObjectInfo> = needed.iter().map(|(object, _)| object).collect();
-        let sizes = self.sizes(&objects).await?;
-        for ((object, collection), size) in needed.iter().zip(sizes) {
-            let problem = match size {
-                Some(size) if size == object.size => continue,
-                Some(size) => format!("has {size} bytes, not {}", object.size),
-                None => "is missing: somebody has deleted it, or a lifecycle rule of its bucket"
-                    .to_owned(),
-            };
-            let problem = format!("{} ({}) {problem}", object.path, object.blake3);
-            let of = self.whole_name(backup, collection);
-            return Err(Failure::new(Code::Corrupt, problem).within(of));
-        }
-        Ok(needed.into_iter().map(|(object, _)| object.path).collect())
-    }
-
-    fn whole_name(&self, backup: &Backup, collection: &BackedUpCollection) -> String {
-        let backup = &backup.name;
-        let name = &collection.meta.name;
-        format!("backup {backup} in {}, collection {name}", self.name())
-    }
-
-    /// Returns the stored size of each object, or `None` for a missing one.
-    async fn sizes(&self, objects: &[&ObjectInfo]) -> Result<Vec<Option<u64>>, Failure> {
-        let Some(store) = &self.kept_in else {
-            let present = self.contents().await?;
-            let objects = objects.iter();
-            return Ok(objects.map(|o| present.size(o.blake3)).collect());
-        };
-        let looks: Vec<_> = objects.iter().map(|o| store.size(&o.path)).collect();
-        let sizes = stream::iter(looks).buffered(REQUESTS);
-        sizes.try_collect().await.map_err(Failure::from)
-    }
-
     /// Restores a collection. Returns its definition, to be published. From the server's own store
     /// it becomes a branch.
     ///

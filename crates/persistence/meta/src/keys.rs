@@ -34,6 +34,7 @@
 //! | `coordinator/scrubbed`               | when the last scrub began, if it left no damage    |
 //! | `coordinator/scrubbing`              | how far an unfinished scrub has come               |
 //! | `coordinator/backup-locations`       | where the last backups went                        |
+//! | `coordinator/backup-due/<cause>`     | what has made the backups before it insufficient   |
 //! | `file-resource/<name>`               | a file of words that analyzers can name            |
 //! | `member/<node>`                      | a process of the cluster, while it is alive        |
 //! | `wal/level/<node>`                   | the highest format level that a log-node knows     |
@@ -128,6 +129,8 @@ pub const BACKUP_LOCATIONS: &str = "coordinator/backup-locations";
 
 /// Prefix of the records of the backups that this server has made or tested.
 pub const BACKUP_RECORDS: &str = "coordinator/backup/";
+/// Prefix of the last event of each kind that has made a new backup due.
+pub const BACKUP_DUE: &str = "coordinator/backup-due/";
 /// Key of the id allocator.
 pub const NEXT_ID: &str = "ids/next";
 /// Prefix of the receipts of recent schema changes.

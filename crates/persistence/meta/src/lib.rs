@@ -49,7 +49,7 @@ pub mod store;
 pub mod testing;
 pub mod topology;
 
-pub use catalog::backup_records::BackupRecord;
+pub use catalog::backup_records::{BackupRecord, DueCause, DueEvents};
 pub use catalog::receipts::Attempt;
 pub use catalog::{
     Catalog, collection_name_not_found, collection_not_found, collection_not_loaded,

@@ -13,6 +13,7 @@
 //! | `state`       | the metadata that it has, and the history that a change makes    |
 //! | `definitions` | the task that copies definitions                                 |
 //! | `records`     | the task that copies a channel's archive                         |
+//! | `archived`    | which records it has received, to notice a lost archive          |
 //! | `imports`     | the files that records name                                      |
 //! | `keyrings`    | holds encrypted records back until their keys are there          |
 //! | `files`       | the task that copies manifests and files; flush marks and bases  |
@@ -26,6 +27,7 @@
 //! and a base of all collections after its manifests.
 //! **Invariant:** no other work waits for it, and it holds nothing back in the first store.
 
+mod archived;
 mod claim;
 mod definitions;
 mod divergence;
@@ -67,8 +69,9 @@ use crate::{
     timeline::Timeline,
 };
 
+pub(crate) use archived::had_archive;
 pub use claim::location;
-pub(crate) use claim::promote;
+pub(crate) use claim::{is_second, promote};
 pub use progress::{Progress, Status};
 pub(crate) use state::is_about_first_store;
 

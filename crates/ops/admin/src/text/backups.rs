@@ -61,6 +61,9 @@ pub fn rows_progress(rows: Option<u64>, rows_done: u64, elapsed: Duration) -> St
 
 /// The report of a task, for people.
 pub fn text(task: &BackupTask, report: &BackupReport, progress: &BackupProgress) -> String {
+    if !report.plan.is_empty() {
+        return format!("{}\nnothing was written\n", report.plan.join("\n"));
+    }
     let mut text = match task {
         BackupTask::Create(_) => report
             .backups
@@ -454,6 +457,7 @@ pub fn json(report: &BackupReport, progress: &BackupProgress) -> String {
         "rows": rows,
         "damage": report.damage,
         "history": history,
+        "plan": report.plan,
         "notes": report.notes,
         "bytes": progress.bytes,
         "bytes_copied": progress.bytes_copied,

@@ -95,6 +95,11 @@ pub(super) async fn is_ours(second: &Store, cluster: &str) -> Result<bool, Failu
     )))
 }
 
+/// Whether a store is a second bucket, or a copy of one.
+pub(crate) async fn is_second(store: &Store) -> Result<bool, StorageError> {
+    store.has_named(MARKER).await
+}
+
 /// Turns a second bucket into the store of a server. Returns whether it was one.
 pub(crate) async fn promote(store: &Store) -> Result<bool, StorageError> {
     let is_second = store.has_named(MARKER).await?;

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, convert::Infallible, fmt, sync::Arc, time::Duration};
 
-use holdfast_types::{ChannelId, Failure};
+use holdfast_types::{ChannelId, Failure, Lsn};
 use metrics::{counter, gauge};
 use parking_lot::Mutex;
 use tokio::{
@@ -72,6 +72,7 @@ pub struct Progress {
     tasks: Arc<Mutex<Option<BTreeMap<Task, Backlog>>>>,
     claimed: Arc<Mutex<Option<Claimed>>>,
     loss: Arc<Notify>,
+    copied: Arc<Mutex<BTreeMap<ChannelId, Lsn>>>,
 }
 
 /// A second bucket, and the cluster that has claimed it.
@@ -114,6 +115,16 @@ impl Progress {
             .lock()
             .as_ref()
             .is_some_and(|tasks| !tasks.contains_key(&Task::Opening))
+    }
+
+    /// The last record of each channel that was put into the second bucket.
+    #[must_use]
+    pub fn copied(&self) -> BTreeMap<ChannelId, Lsn> {
+        self.copied.lock().clone()
+    }
+
+    pub(super) fn set_copied(&self, channel: ChannelId, last: Lsn) {
+        self.copied.lock().insert(channel, last);
     }
 
     /// Reports that the second bucket has lost objects. The copier then lists it again, and copies what is missing.

@@ -131,6 +131,7 @@ impl Records {
                 ..Positions::default()
             }),
         };
+        Box::pin(session.note_opened(channel, listing.last())).await?;
         let progress = &session.parts.progress;
         progress.behind(Task::Records(channel));
         if missing > listing.marked() {
@@ -278,6 +279,7 @@ impl Records {
                     match copy_imported(session, &records).await {
                         Ok(()) => {
                             self.second.put(records).await?;
+                            Box::pin(session.note_copied(self.channel, last)).await?;
                             self.advance(session, last);
                             continue;
                         }

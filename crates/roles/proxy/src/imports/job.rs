@@ -107,7 +107,20 @@ impl<'j> Importing<'j> {
     pub(super) async fn run(mut self, reserve_space: Option<&ReserveSpace>) -> Result<(), Failure> {
         let outcome = self.check_and_write(reserve_space).await;
         // Save after a failure too, because its message says how many rows were stored.
-        outcome.and(self.save_now().await)
+        let saved = self.save_now().await;
+        let noted = self.make_backup_due().await;
+        outcome.and(saved).and(noted)
+    }
+
+    /// Notes that a large import has stored rows. A few records of the log stand for all of them.
+    async fn make_backup_due(&self) -> Result<(), Failure> {
+        if self.import.rows == 0 || !self.is_direct() {
+            return Ok(());
+        }
+        let what = format!("the import of job {}", self.claim.job().id);
+        let catalog = &self.proxy.catalog;
+        let noting = catalog.note_backup_due(holdfast_meta::DueCause::Rows, &what);
+        noting.await
     }
 
     async fn check_and_write(

@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
-use super::{Assessment, quoted};
-use crate::verdict::{CopyKind, Recovery};
+use super::Assessment;
+use crate::{
+    shell::operand as quoted,
+    verdict::{CopyKind, Findings, Recovery},
+};
 
 impl Assessment<'_> {
     pub(super) fn bootstrap_from(&mut self, kind: CopyKind, source: String, loss_ms: u64) {
@@ -24,6 +27,7 @@ impl Assessment<'_> {
             ),
             assumes: format!("{source}{keys} this site"),
             source,
+            findings: Findings::default(),
         });
     }
 }

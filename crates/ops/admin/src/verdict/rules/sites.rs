@@ -2,11 +2,12 @@
 
 use holdfast_region::{GroupStatus, Role, SiteStatus};
 
-use super::{Assessment, quoted};
+use super::Assessment;
 use crate::{
     check::rules::{KEY_REMEDY, why_not_following},
+    shell::operand as quoted,
     verdict::{
-        CopyKind, Recovery,
+        CopyKind, Findings, Recovery,
         Safety::{Unknown, Unsafe},
     },
 };
@@ -68,6 +69,7 @@ impl Assessment<'_> {
                     quoted(&other.address)
                 ),
                 assumes: format!("{} outlives this site", other.site),
+                findings: Findings::default(),
             });
         }
     }
