@@ -15,8 +15,8 @@ use holdfast_admin::text::backups as backup_text;
 use holdfast_backup::Progress;
 use holdfast_proto::backup::{
     BackupName, BackupReport, BackupScope, BackupTask, Branch, EarlierState, GetHistory,
-    ListBackups, ListDropped, Restore, RestoreAt, RestoreDropped, RestoreNamespace, RestoreRows,
-    UndoDelete, UndoRestore, logins_from_wire,
+    ListBackups, ListDropped, PlanOptions, Restore, RestoreAt, RestoreDropped, RestoreNamespace,
+    RestoreRows, UndoDelete, UndoRestore, logins_from_wire,
 };
 use holdfast_recovery::backups as local;
 use holdfast_types::backup::BackupProgress;
@@ -54,11 +54,15 @@ pub(crate) async fn backup(
         BackupCommand::List { location, from, .. } => BackupTask::List(ListBackups {
             location: location.or(from).unwrap_or_default(),
             name: None,
+            plan: None,
         }),
         BackupCommand::Show { backup, .. } => {
             let BackupName { location, name } = backup.resolve()?;
-            let name = Some(name);
-            BackupTask::List(ListBackups { location, name })
+            BackupTask::List(ListBackups {
+                location,
+                name: Some(name),
+                plan: None,
+            })
         }
         BackupCommand::Verify {
             backup, restore, ..
@@ -96,7 +100,24 @@ pub(crate) async fn restore(
             source,
             to,
         } => restore_task(source, Some(database), to, None)?,
-        RestoreCommand::Cluster { source, no_users } => {
+        // A server of an earlier release ignores what it doesn't know, so this must not be a restore.
+        RestoreCommand::Cluster {
+            source,
+            no_users,
+            dry_run: true,
+        } => {
+            let BackupName { location, name } = source.from.context("--dry-run takes --from")?;
+            BackupTask::List(ListBackups {
+                location,
+                name: Some(name),
+                plan: Some(PlanOptions {
+                    with_users: !no_users,
+                }),
+            })
+        }
+        RestoreCommand::Cluster {
+            source, no_users, ..
+        } => {
             let mut task = restore_task(source, None, None, None)?;
             // Restoring to a moment never restores the privileges of that time.
             if let BackupTask::Restore(restore) = &mut task {
@@ -315,6 +336,9 @@ async fn run(
     {
         let older = "the server is of an earlier release, which restores no users";
         report.notes.push(older.to_owned());
+    }
+    if matches!(&task, BackupTask::List(list) if list.plan.is_some()) && report.plan.is_empty() {
+        anyhow::bail!("--dry-run: the server is of an earlier release, which makes no plans");
     }
     let complete = match report.damage.len() {
         0 => Ok(()),

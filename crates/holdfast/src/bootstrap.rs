@@ -3,6 +3,7 @@
 use std::io::Write;
 
 use anyhow::{anyhow, bail};
+use holdfast_backup::RecoveryPlan;
 use holdfast_recovery::bootstrap::{self, FromBackup, InEtcd, Intent, Summary, Ties};
 use holdfast_settings::{Config, Kind, Sources};
 use holdfast_storage::mirror::bootstrap::Completeness;
@@ -26,6 +27,11 @@ pub(crate) async fn run(flags: &BootstrapFlags) -> anyhow::Result<(String, anyho
         .flag("etcd.endpoints", flags.etcd.as_ref());
     if flags.data_dir.is_none() {
         let config = sources.load_client(Some(Kind::Node))?;
+        if flags.dry_run {
+            let (text, outcome) = dry_run(&Box::pin(bootstrap::plan_in_etcd(from, &config)).await?);
+            let note = "the disks of the log-nodes were not asked, and may have more\n";
+            return Ok((text + note, outcome));
+        }
         // The bootstrap continues if standard error is closed.
         let say = |text: &str| drop(writeln!(std::io::stderr(), "{text}"));
         let done = bootstrap::in_etcd(from, &config, intent, &say).await?;
@@ -35,7 +41,8 @@ pub(crate) async fn run(flags: &BootstrapFlags) -> anyhow::Result<(String, anyho
             done.summary.verdict(config.recovery.window),
         ));
     }
-    let config = sources.load(Some(Kind::Standalone))?;
+    let (config, kind) = sources.load_for_new_directory()?;
+    let start = start_command(&config, flags, kind);
     if flags.if_empty && bootstrap::has_server_data(&config.data_dir) {
         let shown = config.data_dir.display();
         return Ok((
@@ -47,16 +54,23 @@ pub(crate) async fn run(flags: &BootstrapFlags) -> anyhow::Result<(String, anyho
         Some(_) if flags.no_users => bail!(
             "--no-users: {from} is an object store, whose users always come back, and no backup"
         ),
+        Some(store) if flags.dry_run => Ok(dry_run(
+            &Box::pin(bootstrap::plan_from_store(&store, &config)).await?,
+        )),
         Some(store) => {
             let (summary, ties) = bootstrap::from_store(&store, &config, intent).await?;
             let reach = reach(&ties, &config, intent);
             Ok((
-                from_store(&summary, &config, flags, &reach),
+                from_store(&summary, &config, &start, &reach),
                 summary.verdict(config.recovery.window),
             ))
         }
         None => {
             let backup = parse_backup(from).map_err(|problem| anyhow!("--from: {problem}"))?;
+            if flags.dry_run {
+                let planning = bootstrap::plan_from_backup(&backup, &config, !flags.no_users);
+                return Ok(dry_run(&planning.await?));
+            }
             let done =
                 bootstrap::from_backup(&backup, &config, !flags.no_users, flags.isolated).await?;
             let reach = reach(&Ties::default(), &config, intent);
@@ -67,9 +81,17 @@ pub(crate) async fn run(flags: &BootstrapFlags) -> anyhow::Result<(String, anyho
                     counted(count, "collection")
                 )),
             };
-            Ok((from_backup(&done, &config, flags, &reach), verdict))
+            Ok((from_backup(&done, &config, &start, &reach), verdict))
         }
     }
+}
+
+fn dry_run(plan: &RecoveryPlan) -> (String, anyhow::Result<()>) {
+    let outcome = match plan.problem() {
+        None => Ok(()),
+        Some(problem) => Err(anyhow!("the recovery would be incomplete: {problem}")),
+    };
+    (format!("{plan}\nnothing was written\n"), outcome)
 }
 
 /// Describes where the new server will write, and which other systems it will contact.
@@ -141,20 +163,17 @@ fn in_etcd(done: &InEtcd, reach: &str) -> String {
     text + reach + "the processes of the cluster go on; start those that are stopped\n"
 }
 
-fn from_store(summary: &Summary, config: &Config, flags: &BootstrapFlags, reach: &str) -> String {
+fn from_store(summary: &Summary, config: &Config, start: &str, reach: &str) -> String {
     let shown = config.data_dir.display();
     let mut text = format!(
         "{shown} has {}; what was only in the log of the old server is missing\n",
         counted(summary.collections.len(), "collection")
     );
     text.extend(summary.losses.iter().map(|line| format!("{line}\n")));
-    format!(
-        "{text}{AS_COPIED}{reach}start it with: {}\n",
-        start_command(config, flags)
-    )
+    format!("{text}{AS_COPIED}{reach}start it with: {start}\n")
 }
 
-fn from_backup(done: &FromBackup, config: &Config, flags: &BootstrapFlags, reach: &str) -> String {
+fn from_backup(done: &FromBackup, config: &Config, start: &str, reach: &str) -> String {
     let backup = &done.backup;
     let shown = config.data_dir.display();
     let mut text = format!(
@@ -175,14 +194,17 @@ fn from_backup(done: &FromBackup, config: &Config, flags: &BootstrapFlags, reach
     } else {
         "start it with"
     };
-    format!(
-        "{text}{reach}{settings}: {}\n",
-        start_command(config, flags)
-    )
+    format!("{text}{reach}{settings}: {start}\n")
 }
 
-/// The command that starts the rebuilt standalone server.
-fn start_command(config: &Config, flags: &BootstrapFlags) -> String {
+/// The command that starts the rebuilt standalone server. `kind` is what its settings were for.
+fn start_command(config: &Config, flags: &BootstrapFlags, kind: Kind) -> String {
+    if kind == Kind::Node {
+        return format!(
+            "holdfast standalone --data-dir {}\nnote: a standalone server does not take the settings of a node: give it a --config file with their [auth] and [encryption]",
+            config.data_dir.display()
+        );
+    }
     let file = flags
         .config
         .as_ref()

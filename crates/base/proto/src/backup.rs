@@ -13,7 +13,7 @@ pub use crate::admin::{
     BackedUpCollection as CollectionSummary, Backup as BackupSummary, BackupName, Branch,
     CollectionName as UndoRestore, Create as NewBackup, CreateSnapshot as NewSnapshot,
     DroppedCollection, GetHistory, History, HistoryEvent, Job as BackupJob, List as ListBackups,
-    ListDropped, Problem, Report as BackupReport, Restore, RestoreAt, RestoreDropped,
+    ListDropped, PlanOptions, Problem, Report as BackupReport, Restore, RestoreAt, RestoreDropped,
     RestoreNamespace, RestoreRows, RestoreSnapshot, RestoredCollection, RestoredRows,
     Scope as BackupScope, UndoDelete, UserCounts, job::Outcome as BackupOutcome,
     restore_namespace::From as EarlierState, task::Task as BackupTask,

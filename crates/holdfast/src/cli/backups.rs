@@ -248,6 +248,9 @@ pub(crate) enum RestoreCommand {
         /// Do not restore users, roles, privilege groups or API keys.
         #[arg(long)]
         no_users: bool,
+        /// Only show what the backup would give, and fail if something is missing.
+        #[arg(long, conflicts_with = "at")]
+        dry_run: bool,
     },
     /// Bring back the rows of one delete, or those that matched a filter at a moment, with the values
     /// that they had. All other rows stay as they are.
@@ -411,6 +414,9 @@ pub(crate) struct BootstrapFlags {
     /// Leave out the users, roles, privilege groups and API keys of a backup.
     #[arg(long, requires = "data_dir")]
     pub(crate) no_users: bool,
+    /// Only show what would be recovered, and fail if something is missing. Nothing is written.
+    #[arg(long, conflicts_with = "if_empty")]
+    pub(crate) dry_run: bool,
 }
 
 /// The database and the name in `database.name` or `name`.

@@ -113,6 +113,9 @@ pub(super) fn verdict_text(verdict: &Verdict) -> String {
             one_line(&recovery.assumes),
             one_line(&recovery.command)
         );
+        for line in recovery.findings.lines() {
+            text += &format!("  {}\n", one_line(&line));
+        }
     }
     text
 }

@@ -14,7 +14,7 @@ use holdfast_node_api::coordinator::InspectCopiesRequest;
 use holdfast_region::Region;
 use holdfast_runtime::Shutdown;
 use holdfast_settings::Config;
-use holdfast_types::Failure;
+use holdfast_types::{Failure, counted};
 use metrics::gauge;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -76,12 +76,47 @@ pub struct Recovery {
     pub kind: CopyKind,
     /// The name of the site, or what `holdfast bootstrap --from` takes.
     pub source: String,
-    /// The writes of at most so many last seconds would be lost.
+    /// The writes of at most so many last seconds would be lost. 4294967295 if a clock was wrong.
     pub loss_seconds: f64,
     /// The command that recovers from it.
     pub command: String,
     /// What the recovery depends on, and a server can't see.
     pub assumes: String,
+    /// What the plan of this recovery has shown.
+    #[serde(flatten)]
+    pub findings: Findings,
+}
+
+/// What the plan of a recovery has shown.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Findings {
+    /// The number of log records that would be lost. `None` if they can't be counted.
+    pub loss_records: Option<u64>,
+    /// The collections and the users that would be lost.
+    pub lacks: Vec<String>,
+    /// Which objects were found to exist, and when.
+    pub listed: Option<String>,
+    /// Which objects were read and found intact, and when.
+    pub verified: Option<String>,
+}
+
+impl Findings {
+    /// A line for each thing that is known.
+    pub fn lines(&self) -> Vec<String> {
+        let records = self.loss_records.map(|count| counted(count, "log record"));
+        let lacks = Vec::from_iter(records.into_iter().chain(self.lacks.iter().cloned()));
+        let lacks = (!lacks.is_empty()).then(|| lacks.join("; "));
+        let labelled = [
+            ("the copy lacks", &lacks),
+            ("listed", &self.listed),
+            ("verified", &self.verified),
+        ];
+        let lines = labelled.into_iter();
+        lines
+            .filter_map(|(label, text)| Some(format!("{label}: {}", text.as_ref()?)))
+            .collect()
+    }
 }
 
 /// The kinds of copies.
@@ -126,8 +161,8 @@ impl Verdict {
         }
     }
 
-    /// Judges the site of a running process. Unless `is_fresh`, a backup that was inspected in the last
-    /// minutes is not inspected again.
+    /// Judges the site of a running process. Unless `is_fresh`, a copy that was inspected recently
+    /// is not inspected again.
     pub(crate) fn assess<'a>(
         region: &'a Region,
         config: &'a Config,

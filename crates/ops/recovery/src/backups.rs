@@ -44,7 +44,7 @@ pub async fn run(
     let locations = Locations::new(store, Path::new(""));
 
     Ok(match task {
-        BackupTask::List(ListBackups { location, name }) => {
+        BackupTask::List(ListBackups { location, name, .. }) => {
             let place = locations.open_here(location).await?;
             place.listing(name.as_deref()).await?
         }

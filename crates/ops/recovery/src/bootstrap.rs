@@ -5,6 +5,7 @@
 //! | `backup`    | a data directory for a standalone server, from a backup              |
 //! | `directory` | the same, from an object store                                       |
 //! | `cluster`   | the metadata of a cluster, from its object store and its log-nodes   |
+//! | `dry_run`   | what a bootstrap would give, without writing                         |
 //! | `waiting`   | what its processes do meanwhile                                      |
 //! | `disks`     | the disks of log-nodes that it counts on                             |
 //! | `logs`      | the metadata of its logs                                             |
@@ -20,6 +21,7 @@ mod backup;
 mod cluster;
 mod directory;
 pub(crate) mod disks;
+mod dry_run;
 mod logs;
 mod report;
 mod summary;
@@ -35,9 +37,10 @@ use futures::StreamExt;
 use holdfast_stores::{StoreConfig, StoreKind};
 use object_store::{ObjectStore, path::Path as Location};
 
-pub use backup::{FromBackup, from_backup, warn_of_unknown_logins};
+pub use backup::{FromBackup, from_backup, plan_from_backup, warn_of_unknown_logins};
 pub use cluster::{InEtcd, in_etcd};
 pub use directory::from_store;
+pub use dry_run::{plan_from_store, plan_in_etcd};
 use report::DiskReport;
 pub use summary::Summary;
 pub use target::has_server_data;

@@ -4,6 +4,7 @@
 use std::{collections::BTreeMap, fs::File, path::Path, sync::Arc};
 
 use anyhow::{Context, bail, ensure};
+use holdfast_history::Replay;
 use holdfast_meta::{MetaError, MetaStore, RedbStore};
 use holdfast_quorum_wal::registry::cluster_id;
 use holdfast_runtime::{Clock, Shutdown, SystemClock};
@@ -18,7 +19,7 @@ use holdfast_storage::{
     },
 };
 use holdfast_stores::{Claimant, DataDir};
-use holdfast_stream_node::{LostChannel, Replay, append_records};
+use holdfast_stream_node::{LostChannel, append_records};
 use holdfast_types::{ChannelId, Epoch, Lsn, Timestamp};
 use holdfast_wal::{LocalWal, Wal, local::Remains};
 use holdfast_wal_protocol::messages::ClusterId;

@@ -12,7 +12,7 @@ use figment::{
     providers::{Env, Format, Serialized},
     value::{Dict, Map, Value},
 };
-use holdfast_stores::StoreConfig;
+use holdfast_stores::{StoreConfig, StoreKind};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use self::sources::{Coerced, ENVIRONMENT, Environment, Toml};
@@ -60,6 +60,24 @@ impl Sources {
         let config = self.merge(kind)?;
         config.validate_connections().context("configuration")?;
         Ok(config)
+    }
+
+    /// Loads the settings for the data directory of a new standalone server. Those of a cluster node
+    /// are taken too, without the cluster's store: the server keeps its objects in the directory.
+    /// Also returns the kind of process that the settings were for.
+    ///
+    /// # Errors
+    /// Names the setting that is unknown or invalid.
+    pub fn load_for_new_directory(&self) -> anyhow::Result<(Config, Kind)> {
+        let mut config = self.merge(None)?;
+        let given = std::mem::replace(&mut config.kind, Kind::Standalone);
+        if given == Kind::Node {
+            config.store.kind = StoreKind::Local;
+            config.store.path = PathBuf::new();
+            config.second_bucket.location.clear();
+        }
+        config.validate().context("configuration")?;
+        Ok((config, given))
     }
 
     /// One warning for each setting in file and environment that was renamed or has no effect.

@@ -7,14 +7,19 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use holdfast_storage::{Digest, transfer::Content};
+use holdfast_storage::{
+    Digest,
+    transfer::{self, Content, Place},
+};
 use holdfast_types::Failure;
 use object_store::path::Path;
 
 use crate::{
-    Location,
+    Location, Progress,
+    create::VERIFIED_BYTES_MAX,
     layout::{OBJECTS, ObjectFile, damage_note},
     location::REQUESTS,
+    verify::is_of_object,
 };
 
 /// A listing of the objects at a backup location.
@@ -108,12 +113,18 @@ impl Location {
         Ok(contents)
     }
 
-    /// The objects of all backups, without those among `needed` that can't be read. A bucket still
+    /// The objects of all backups, without those among `needed` that are altered or can't be read. The
+    /// first [`VERIFIED_BYTES_MAX`] are verified, and of the others one byte is read: a bucket still
     /// lists objects that it has moved to archival storage.
-    pub(crate) async fn readable_contents(&self, needed: &[Content]) -> Result<Contents, Failure> {
+    pub(crate) async fn reusable_contents(&self, needed: &[Content]) -> Result<Contents, Failure> {
         let mut contents = self.contents().await?;
-        let listed = needed.iter().filter(|c| c.size > 0 && contents.has(**c));
-        let looks: Vec<_> = listed.map(|c| self.unreadable(c.blake3)).collect();
+        let mut bytes_left = VERIFIED_BYTES_MAX;
+        let mut looks = Vec::new();
+        for content in needed.iter().filter(|c| c.size > 0 && contents.has(**c)) {
+            let left = bytes_left.checked_sub(content.size);
+            bytes_left = left.unwrap_or(bytes_left);
+            looks.push(self.unusable(*content, left.is_some()));
+        }
         let mut looks = stream::iter(looks).buffer_unordered(REQUESTS);
         while let Some(found) = looks.try_next().await? {
             if let Some(digest) = found {
@@ -123,9 +134,25 @@ impl Location {
         Ok(contents)
     }
 
-    async fn unreadable(&self, digest: Digest) -> Result<Option<Digest>, Failure> {
-        let is_readable = self.is_readable(&self.object(digest)).await?;
-        Ok((!is_readable).then_some(digest))
+    /// Returns the digest of an object that must be copied again.
+    async fn unusable(&self, content: Content, verifies: bool) -> Result<Option<Digest>, Failure> {
+        let path = self.object(content.blake3);
+        if !verifies {
+            return Ok((!self.is_readable(&path).await?).then_some(content.blake3));
+        }
+        let place = Place {
+            objects: &*self.objects,
+            location: &path,
+        };
+        let verified = transfer::verify(place, content, &Progress::new(None)).await;
+        match verified.map_err(|error| self.failure(error)) {
+            Ok(()) => Ok(None),
+            Err(failure) if is_of_object(&failure) => {
+                tracing::warn!(error = %failure, "an object of earlier backups is copied again");
+                Ok(Some(content.blake3))
+            }
+            Err(unreachable) => Err(unreachable),
+        }
     }
 
     pub(crate) async fn has_damage_note(&self, digest: Digest) -> Result<bool, Failure> {

@@ -13,7 +13,7 @@ use holdfast_storage::{
     Manifest, ObjectInfo, SegmentEntry, Store, encode_manifest,
     transfer::{Content, Destination, copy_lacking},
 };
-use holdfast_types::{Code, Failure, Timestamp, backup::Logins};
+use holdfast_types::{Code, Failure, Lsn, Timestamp, backup::Logins};
 
 use crate::{
     BackedUpCollection, BackedUpUsers, Backup, LeftOut, Location, Progress,
@@ -25,6 +25,9 @@ use crate::{
 
 /// Number of objects that are copied concurrently.
 pub(crate) const COPIES: usize = 4;
+/// Of the objects that a backup shares with earlier ones, it verifies at most this many bytes. So a
+/// backup that is no larger relies on no object that was not compared with its hash.
+pub const VERIFIED_BYTES_MAX: u64 = 64 << 20;
 
 /// What a backup has to contain.
 #[derive(Clone, Debug)]
@@ -76,6 +79,8 @@ pub struct Begun {
     is_full: bool,
     /// The damaged collections that the backup will lack.
     pub left_out: Vec<LeftOut>,
+    /// See [`Backup::last_records`].
+    pub last_records: Vec<Lsn>,
 }
 
 impl Begun {
@@ -116,6 +121,7 @@ impl Location {
             attempt,
             is_full: false,
             left_out: Vec::new(),
+            last_records: Vec::new(),
         })
     }
 
@@ -177,7 +183,10 @@ impl Location {
         let present = if backup.is_full {
             Contents::default()
         } else {
-            self.readable_contents(&needed).await?
+            // Each backup begins to verify at another object.
+            let first = state.ts.unix_ms() % needed.len().max(1) as u64;
+            needed.rotate_left(first as usize);
+            self.reusable_contents(&needed).await?
         };
         let writer = &ObjectWriter::new(self, state.ts);
         self.copy_objects(objects, store, &present, writer, progress)
@@ -204,6 +213,7 @@ impl Location {
             users: state.users.clone(),
             left_out: backup.left_out.clone(),
             keyrings,
+            last_records: backup.last_records.clone(),
         };
         progress.enter("completing");
         self.publish(backup, &made).await?;

@@ -15,7 +15,7 @@ use holdfast_proto::{
     persisted::backup as wire,
 };
 use holdfast_storage::{Digest, envelope, transfer::Content};
-use holdfast_types::{DatabaseId, ShardId, Timestamp, backup::Logins};
+use holdfast_types::{DatabaseId, Lsn, ShardId, Timestamp, backup::Logins};
 use prost::Message;
 
 const MAGIC: [u8; 4] = *b"HFBK";
@@ -52,6 +52,9 @@ pub struct Backup {
     pub left_out: Vec<LeftOut>,
     /// The wrapped keyrings of the backup's encrypted files.
     pub keyrings: Vec<WrappedKeyring>,
+    /// The last record of each channel's log that the backup is known to have, in order of
+    /// channels. Empty if not recorded.
+    pub last_records: Vec<Lsn>,
 }
 
 /// The users, roles, privilege groups and API keys in a backup.
@@ -174,6 +177,7 @@ impl Backup {
             next_id,
             left_out,
             keyrings,
+            last_records,
         } = self;
         let message = wire::Backup {
             name: name.clone(),
@@ -191,6 +195,7 @@ impl Backup {
             next_id: *next_id,
             keyrings: keyrings.iter().map(|it| it.0.clone().into()).collect(),
             left_out: left_out.clone(),
+            last_records: last_records.iter().map(|lsn| lsn.0).collect(),
         };
         let version = if !keyrings.is_empty() {
             ENCRYPTED_VERSION
@@ -222,6 +227,7 @@ impl Backup {
             next_id,
             left_out,
             keyrings,
+            last_records,
         } = wire::Backup::decode(payload).map_err(|e| e.to_string())?;
         let databases = databases.iter().map(|d| database_from_bytes(d));
         let collections = collections.into_iter().map(collection_from_wire);
@@ -244,6 +250,7 @@ impl Backup {
                 .collect(),
             next_id,
             left_out,
+            last_records: last_records.into_iter().map(Lsn).collect(),
         };
         backup.check()?;
         Ok(backup)

@@ -22,6 +22,7 @@
 //! | `holds`        | tell the schedules of other servers that a backup is being restored |
 //! | `transition`   | moves what only old backups need to a cheaper storage class         |
 //! | [`plan`]       | what a recovery from a backup or another copy would give            |
+//! | `planner`      | makes that plan for a backup                                        |
 //! | [`restore`]    | a new collection from a backup or a state: a copy, or a branch      |
 //! | [`own`]        | backups in the server's own store, and what they keep from deletion |
 //! | `copies`       | second copies of their documents and manifests                      |
@@ -45,6 +46,7 @@ mod layout;
 pub mod location;
 pub mod own;
 pub mod plan;
+mod planner;
 pub mod progress;
 mod renewal;
 mod repair;
@@ -65,6 +67,7 @@ pub use layout::{MARKER, OBJECTS};
 pub use location::{Lifecycle, Location, OpenLocation};
 pub use own::OwnBackups;
 pub use plan::{PlannedCollection, RecoveryPlan, Shortfall};
+pub use planner::{Planner, RestorePlan};
 pub use progress::Progress;
 pub use restore::{BackedUpPart, Placement, RestoreTarget};
 pub use transition::StorageClass;

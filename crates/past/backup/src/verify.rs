@@ -30,7 +30,7 @@ struct Used {
 }
 
 /// Whether a failure concerns only one object, which is damaged or in archival storage.
-fn is_of_object(failure: &Failure) -> bool {
+pub(crate) fn is_of_object(failure: &Failure) -> bool {
     matches!(failure.code, Code::Corrupt | Code::Unsupported)
 }
 
@@ -87,33 +87,6 @@ impl Location {
         }
         let notes = self.remember(&damaged).await.into_iter().collect();
         Ok(Findings { damage, notes })
-    }
-
-    /// Checks that every object of a copied backup is there, and that no verification has found one damaged.
-    /// The check lists the objects, and reads only the manifests.
-    ///
-    /// # Errors
-    /// `Corrupt` with the first object that fails; or the location is unreachable.
-    pub async fn check_complete(&self, backup: &Backup) -> Result<(), Failure> {
-        let contents = self.contents().await?;
-        for collection in &backup.collections {
-            if let Some(file) = self
-                .files(collection)
-                .await?
-                .iter()
-                .find(|file| !contents.has((*file).into()))
-            {
-                return Err(Failure::new(
-                    Code::Corrupt,
-                    format!(
-                        "object {} of collection {} is missing or damaged",
-                        self.path_of(file),
-                        collection.meta.name
-                    ),
-                ));
-            }
-        }
-        Ok(())
     }
 
     /// What is wrong with an object, if anything is.

@@ -9,6 +9,7 @@
 //! | `decoder`  | decodes records, and decrypts those of encrypted databases     |
 //! | `change`   | what a record changes, and whether a schema is new enough      |
 //! | `imported` | the rows of an import, which are in files and not in the record |
+//! | `replay`   | what the archive has for a lost log, and up to when            |
 //! | `segments` | writes rows in memory as segments                              |
 //!
 //! **Invariant:** a record or a file that is missing is an error, and never reads as "no change".
@@ -17,10 +18,12 @@ mod change;
 mod decoder;
 mod imported;
 mod reader;
+mod replay;
 mod segments;
 
 pub use change::{Change, Rows, ShardChange, knows_rows, primary_keys};
 pub use decoder::{Decoded, Decoder};
 pub use imported::{ImportedSegment, imported_rows};
 pub use reader::{Reader, parked_records};
+pub use replay::{LogContents, Replay};
 pub use segments::{SEGMENT_COPIES, SegmentSink, SegmentWriter, StoredSegments};

@@ -17,7 +17,9 @@
 //! | `snapshots` | Milvus's snapshots, as backups in the own store        |
 //! | `schedules` | the loop that starts the jobs of schedules             |
 //! | `retention` | which backups of a schedule have expired                |
-//! | `inspect` | whether the newest backups could be restored             |
+//! | `inspect` | what a recovery from the newest backups would give       |
+//! | `live`    | what the server has now, to compare that with            |
+//! | `dry_run` | the plan of a restore of a whole backup                  |
 //! | `transition` | moving old backups to a cheaper storage class         |
 //! | `test_restore` | proving a backup by a test restore                |
 //! | `users`   | users and roles in backups                               |
@@ -27,8 +29,10 @@ mod branch;
 mod compare;
 mod create;
 mod databases;
+mod dry_run;
 mod hidden;
 mod inspect;
+mod live;
 mod own;
 mod partial;
 mod past;
@@ -46,13 +50,15 @@ mod users;
 
 use holdfast_backup::Progress;
 use holdfast_jobs::Claim;
-use holdfast_proto::backup::{BackupReport, BackupTask, ListBackups};
+use holdfast_meta::DueCause;
+use holdfast_proto::backup::{BackupReport, BackupTask};
 use holdfast_types::{Failure, Timestamp};
 
 pub use self::users::{restore_users, users_of};
 pub(crate) use self::{
     hidden::Moments,
-    inspect::{Inspected, Inspections},
+    inspect::PlannedBackup,
+    live::Live,
     state::{PinnedState, Selection, select},
 };
 use crate::RestoreService;
@@ -64,8 +70,8 @@ impl RestoreService {
         &self,
         task: &BackupTask,
     ) -> Option<Result<BackupReport, Failure>> {
-        if let BackupTask::List(ListBackups { location, name }) = task {
-            return Some(self.list_backups(location, name.as_deref()).await);
+        if let BackupTask::List(list) = task {
+            return Some(Box::pin(self.list_backups(list)).await);
         }
         if let BackupTask::ListDropped(list) = task {
             return Some(Box::pin(self.list_dropped(list.only())).await);
@@ -80,11 +86,48 @@ impl RestoreService {
         progress: &Progress,
         claim: &Claim,
     ) -> Result<BackupReport, Failure> {
+        let restores_collections = matches!(
+            task,
+            BackupTask::Restore(_)
+                | BackupTask::RestoreAt(_)
+                | BackupTask::RestoreSnapshot(_)
+                | BackupTask::RestoreDropped(_)
+        );
+        let catalog = &self.parts.catalog;
+        let before = restores_collections.then(|| catalog.snapshot());
+        let done = Box::pin(self.dispatch(task, progress, claim)).await;
+        let Some(before) = before else {
+            return done;
+        };
+        // A restore that fails may have published some collections.
+        let has_new =
+            (catalog.snapshot().collections()).any(|it| before.collection(it.id).is_none());
+        if has_new || done.as_ref().is_ok_and(|it| !it.restored.is_empty()) {
+            let what = format!("the restore of job {}", claim.job().id);
+            let noted = catalog.note_backup_due(DueCause::Rows, &what).await;
+            // An error would make the operator repeat a restore that is done.
+            return done.map(|mut report| {
+                let advice = |failure: Failure| {
+                    format!(
+                        "make a backup now, because no schedule knows of this restore: {failure}"
+                    )
+                };
+                report.notes.extend(noted.err().map(advice));
+                report
+            });
+        }
+        done
+    }
+
+    async fn dispatch(
+        &self,
+        task: &BackupTask,
+        progress: &Progress,
+        claim: &Claim,
+    ) -> Result<BackupReport, Failure> {
         match task {
             BackupTask::Create(new) => self.create_backup(new, progress, claim).await,
-            BackupTask::List(ListBackups { location, name }) => {
-                self.list_backups(location, name.as_deref()).await
-            }
+            BackupTask::List(list) => Box::pin(self.list_backups(list)).await,
             BackupTask::Verify(backup) => self.verify_backup(backup, progress).await,
             BackupTask::VerifyByRestore(backup) => {
                 self.verify_by_restore(backup, progress, claim).await

@@ -8,6 +8,8 @@
 //! | `service` | its components, and what it asks of the coordinator               |
 //! | `jobs`    | tasks about backups, as durable jobs                              |
 //! | `backups` | making backups, and restoring from them                           |
+//! | [`plans`] | what a recovery from a backup or an object store would give       |
+//! | `inspections` | how often such plans are made for the verdict                 |
 //! | `encryption` | the job that encrypts the files of a database with its newest key |
 //! | `window`  | the recovery window: the state of collections at any moment of it |
 //! | `space`   | garbage collection, and the budget of the history                 |
@@ -17,9 +19,11 @@
 
 mod backups;
 mod encryption;
+mod inspections;
 mod jobs;
 mod lost_names;
 mod metrics;
+pub mod plans;
 pub mod scrub;
 mod service;
 mod space;

@@ -20,9 +20,9 @@ use holdfast_types::{ChannelId, Code, CollectionId, Failure, Timestamp};
 use holdfast_wal::Wal;
 use parking_lot::Mutex;
 
-use crate::backups::Inspections;
 use crate::{
     backups::Moments,
+    inspections::Inspections,
     scrub::Scrubber,
     space::Space,
     window::{RecoveryOptions, Window},

@@ -10,6 +10,7 @@
 //! | `map`          | memory-mapped files, and what happens to lost pages                         |
 //! | `cache`        | local copies of remote objects and of their blocks, within a budget         |
 //! | `cipher`       | encrypts and decrypts objects part by part                                  |
+//! | [`metered`]    | a view of a store that counts its requests, and can't write                 |
 //! | `metrics`      | metrics of the store and its cache                                          |
 //! | [`envelope`]   | a header with magic, version, length and checksum                           |
 //! | [`manifest`]   | what makes up one version of a shard                                        |
@@ -54,6 +55,7 @@ mod local_folder;
 pub mod manifest;
 pub mod manifests;
 mod map;
+pub mod metered;
 mod metrics;
 pub mod mirror;
 pub mod parked;

@@ -9,11 +9,11 @@
 //! | `backlog` | the records that are not archived yet, and for how long              |
 //! | `cleanup` | flush marks, and which part of the archive is still needed           |
 //! | `restore` | archived records back into a log that lacks them                     |
-//! | `replay`  | what the archive has for a lost log, and up to when that is complete |
 
 mod backlog;
 mod cleanup;
-mod replay;
+#[cfg(test)]
+mod replay_tests;
 mod restore;
 
 use std::{sync::Arc, time::Duration};
@@ -32,7 +32,6 @@ use self::restore::differ_at;
 use crate::{channel::Channel, metrics};
 
 pub(crate) use backlog::Backlog;
-pub use replay::{LogContents, Replay};
 pub use restore::append_records;
 pub(crate) use restore::restore_log;
 

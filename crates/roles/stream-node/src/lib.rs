@@ -65,7 +65,7 @@ mod take_over;
 mod testing;
 mod watermark;
 
-pub use archiver::{LogContents, Replay, append_records};
+pub use archiver::append_records;
 pub use bootstrap::LostChannel;
 pub use channel::PrimarySite;
 pub use flush::FreshRows;

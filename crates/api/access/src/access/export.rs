@@ -57,6 +57,11 @@ impl Export {
         }
     }
 
+    /// The names of the users.
+    pub fn user_names(&self) -> impl Iterator<Item = &str> {
+        self.users.iter().map(|user| user.name.as_str())
+    }
+
     /// Test-restores the export into an empty in-memory store, which has the same limits as a real
     /// one. Returns whether everything was stored.
     ///

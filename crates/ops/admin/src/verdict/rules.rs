@@ -1,25 +1,30 @@
 //! From facts to a verdict, without I/O. docs/operations/verdict.md has the same rules.
 
 mod command;
+mod copies;
 mod sites;
 
 use std::time::Duration;
 
 use holdfast_meta::{Schedule, ScheduleStatus};
-use holdfast_node_api::coordinator::{CopiesReport, InspectedBackup};
-use holdfast_region::{Role, SiteStatus};
+use holdfast_node_api::coordinator::CopiesReport;
+use holdfast_region::SiteStatus;
 use holdfast_settings::Config;
+use holdfast_types::counted;
 use humantime_serde::re::humantime::format_duration;
 
 use super::{
-    Concern, CopyKind, Recovery,
+    Concern, Recovery,
     Safety::{self, Unknown, Unsafe},
     Verdict,
 };
-use crate::check::rules::{
-    BACKUP_DAYS_MAX, DAY_MS, LAG_SECONDS_MAX, TEST_RESTORE_DAYS_MAX, add_schedule,
-    is_in_own_bucket, runs_schedules,
+use crate::{
+    check::rules::{DAY_MS, TEST_RESTORE_DAYS_MAX, runs_schedules},
+    shell::operand,
 };
+
+/// The loss of a copy whose age is not known. It is longer than any real one.
+const UNKNOWN_AGE: Duration = Duration::from_secs(u32::MAX as u64);
 
 /// The state of a site at one moment.
 pub(super) struct Facts<'c> {
@@ -66,6 +71,12 @@ pub(super) fn judge(facts: &Facts<'_>) -> Verdict {
         .into_iter()
         .min_by(|a, b| a.loss_seconds.total_cmp(&b.loss_seconds));
     let loss = match &recovery {
+        Some(it) if it.loss_seconds >= UNKNOWN_AGE.as_secs_f64() => {
+            match it.findings.loss_records {
+                Some(records) => format!("the last {}", counted(records, "log record")),
+                None => "an unknown amount".to_owned(),
+            }
+        }
         Some(it) if it.loss_seconds > 0.0 => format!(
             "the last {} of writes",
             format_duration(Duration::from_secs_f64(it.loss_seconds.ceil()))
@@ -128,151 +139,17 @@ impl Assessment<'_> {
         }
     }
 
-    fn check_second_bucket(&mut self) {
-        let Facts {
-            copies,
-            config,
-            site,
-            ..
-        } = self.facts;
-        let location = &config.second_bucket.location;
-        let Some(lag_ms) = copies
-            .second_bucket_lag_ms
-            .filter(|_| !is_in_own_bucket(config, location))
-        else {
-            return;
-        };
-        let remedy = format!(
-            "holdfast store check --config FILE --location {}",
-            quoted(location)
-        );
-        if let Some(problem) = copies.second_bucket_problems.first() {
-            self.concern(Unsafe, format!("second bucket: {problem}"), remedy);
-            return;
-        }
-        if lag_ms / 1_000 > LAG_SECONDS_MAX {
-            self.concern(
-                Unsafe,
-                format!("the second bucket is {} s behind", lag_ms / 1_000),
-                remedy,
-            );
-        }
-        // The second bucket of a standby site also lacks what that site lacks.
-        if site.groups.iter().all(|it| it.role == Role::Primary) && site.key_problems.is_empty() {
-            self.bootstrap_from(
-                CopyKind::SecondBucket,
-                location.clone(),
-                lag_ms + SECOND_BUCKET_MARGIN_MS,
-            );
-        }
-    }
-
     fn check_schedules(&mut self) {
         for (schedule, status) in &self.facts.schedules {
             let name = schedule.name();
             if let Some(problem) = shrinkage(status) {
-                self.concern(Unsafe, format!("schedule {name}: {problem}"), format!("restore the rows; if they were deleted on purpose, run `holdfast backup schedule remove {name}` and add the schedule again"));
+                self.concern(Unsafe, format!("schedule {name}: {problem}"), format!("restore the rows; if they were deleted on purpose, run `holdfast backup schedule remove {}` and add the schedule again", operand(name)));
             }
             if let Some(why) = &status.backup.problem {
                 self.concern(Unsafe, format!("the last backup of schedule {name} has failed: {why}"), "remove the cause, and it is retried within 15 minutes: holdfast backup schedule list");
             }
         }
     }
-
-    /// Backups must be recent and tested if a schedule makes them, or if there is no other copy.
-    fn check_backups(&mut self) {
-        let Facts {
-            copies,
-            config,
-            schedules,
-            site,
-            ..
-        } = self.facts;
-        let is_outside =
-            |location: &str| !location.is_empty() && !is_in_own_bucket(config, location);
-        let scheduled = schedules
-            .iter()
-            .map(|(it, _)| &it.template)
-            .find(|it| it.scopes.is_empty() && is_outside(&it.backup().location));
-        let has_other_copy = !site.others.is_empty()
-            || (copies.second_bucket_lag_ms.is_some()
-                && !is_in_own_bucket(config, &config.second_bucket.location));
-        let mut backups: Vec<_> = copies
-            .backups
-            .iter()
-            .filter(|it| is_outside(&it.location))
-            .collect();
-        backups.sort_by_key(|it| it.age_ms);
-        let intact = backups.iter().find(|it| it.problem.is_none());
-        if let Some(backup) = intact {
-            self.bootstrap_from(CopyKind::Backup, path_of(backup), backup.age_ms.max(1));
-        }
-
-        match (backups.first(), scheduled) {
-            (_, None) if has_other_copy => {}
-            (None, None) => {
-                self.concern(Unsafe, "this server has no backup of everything outside its store, no second bucket and no standby site", add_schedule(schedules.iter().map(|(it, _)| it.name()), "LOCATION"));
-            }
-            (None, Some(template)) => {
-                self.concern(
-                    Unsafe,
-                    "this server has not completed a backup of everything yet",
-                    create_backup(&template.backup().location),
-                );
-            }
-            (Some(newest), _) => {
-                // An extra backup in another location does not make a tested one worthless.
-                let is_proven = backups.iter().any(|it| flaw_of(it).is_none());
-                if let Some((state, problem, remedy)) =
-                    flaw_of(newest).filter(|_| newest.problem.is_some() || !is_proven)
-                {
-                    self.concern(state, problem, remedy).lowers_tier = newest.problem.is_some();
-                }
-            }
-        }
-    }
-}
-
-/// Safety margin for the second bucket's lag: it learns of a write only some time after the
-/// acknowledgement.
-const SECOND_BUCKET_MARGIN_MS: u64 = 1_000;
-
-/// Why a backup can't be relied on, and the remedy.
-fn flaw_of(backup: &InspectedBackup) -> Option<(Safety, String, String)> {
-    let path = path_of(backup);
-    let test = format!("holdfast backup verify {} --restore", quoted(&path));
-    let days = backup.age_ms / DAY_MS;
-    Some(match &backup.problem {
-        Some(why) if backup.is_unreachable => (
-            Unknown,
-            format!("backup {path} can't be checked: {why}"),
-            test,
-        ),
-        Some(why) => (
-            Unsafe,
-            format!("backup {path} can't be restored: {why}"),
-            create_backup(&backup.location),
-        ),
-        None if days >= BACKUP_DAYS_MAX => (
-            Unsafe,
-            format!("the newest backup is {days} days old"),
-            create_backup(&backup.location),
-        ),
-        None if backup
-            .test_age_ms
-            .is_none_or(|ms| ms / DAY_MS >= TEST_RESTORE_DAYS_MAX) =>
-        {
-            (
-                Unknown,
-                format!(
-                    "no backup in {} has passed a test restore in the last {TEST_RESTORE_DAYS_MAX} days",
-                    backup.location
-                ),
-                test,
-            )
-        }
-        None => return None,
-    })
 }
 
 /// Says that the backups of a schedule have lost most of their rows, if they have.
@@ -282,23 +159,4 @@ pub(crate) fn shrinkage(status: &ScheduleStatus) -> Option<String> {
         "its backups since {since} have less than half of the {} rows before, so the earlier backups are kept",
         status.rows
     ))
-}
-
-fn path_of(backup: &InspectedBackup) -> String {
-    format!("{}/{}", backup.location.trim_end_matches('/'), backup.name)
-}
-
-fn create_backup(location: &str) -> String {
-    format!("holdfast backup create NAME --to {}", quoted(location))
-}
-
-/// Quotes `text` as one word of a shell command.
-fn quoted(text: &str) -> String {
-    if text
-        .chars()
-        .all(|c| c.is_ascii_alphanumeric() || "/:._-".contains(c))
-    {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
 }

@@ -1,6 +1,8 @@
 //! Tests the verdict by adding one defect at a time to a server with a tested backup.
 
-use holdfast_node_api::coordinator::{CopiesReport, InspectedBackup};
+use holdfast_node_api::coordinator::{
+    ComparedPlan, CopiesReport, InspectedBackup, VerifiedObjects,
+};
 use holdfast_region::{Role, SiteStatus};
 
 use super::{
@@ -60,6 +62,73 @@ fn a_backup_counts_if_it_is_intact_recent_and_tested() {
         "1m 30s",
     );
     check(|it| it.copies.unscrubbed_ms = 3 * DAY_MS, Unknown, "1m 30s");
+}
+
+#[test]
+fn a_backup_must_have_the_users_and_the_restored_rows() {
+    check(
+        |it| it.copies.backups[0].lacks_users = true,
+        Unsafe,
+        "1m 30s",
+    );
+    check(
+        |it| it.copies.backups[0].outdated_by = Some("a restore".to_owned()),
+        Unsafe,
+        "1m 30s",
+    );
+}
+
+#[test]
+fn after_a_wrong_clock_the_loss_is_only_counted_in_records() {
+    let misdate = |facts: &mut Facts<'_>| {
+        let backup = &mut facts.copies.backups[0];
+        backup.is_misdated = true;
+        backup.plan = Some(ComparedPlan {
+            lost_records: Some(7),
+            ..ComparedPlan::default()
+        });
+    };
+    check(misdate, Unknown, "the last 7 log records");
+}
+
+#[test]
+fn a_newer_backup_without_a_test_does_not_displace_a_tested_one() {
+    let verdict = judged(|it| {
+        it.copies.backups.push(InspectedBackup {
+            location: "/tmp".to_owned(),
+            timestamp: 1,
+            ..InspectedBackup::default()
+        });
+    });
+    assert_eq!(verdict.state, Safe);
+    assert_eq!(verdict.recovery.unwrap().source, "/it's here/b");
+}
+
+#[test]
+fn a_backup_is_verified_only_as_far_as_it_shares_objects_with_a_verified_one() {
+    let verdict = judged(|it| {
+        let backup = &mut it.copies.backups[0];
+        backup.tested = "a".to_owned();
+        backup.plan = Some(ComparedPlan {
+            lost_records: Some(1),
+            lacks: vec!["the user ann".to_owned()],
+            objects: 12,
+            listed_age_ms: 5_000,
+        });
+        backup.verified = Some(VerifiedObjects {
+            objects: 9,
+            age_ms: DAY_MS,
+            backup: "a".to_owned(),
+        });
+    });
+    assert_eq!(
+        verdict.recovery.unwrap().findings.lines(),
+        [
+            "the copy lacks: 1 log record; the user ann",
+            "listed: 12 objects, 5s ago",
+            "verified: 9 of 12 objects, 1day ago with backup a; backup a passed a test restore 0s ago"
+        ]
+    );
 }
 
 #[test]

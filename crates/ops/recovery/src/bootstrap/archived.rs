@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use anyhow::Context;
 use futures::TryStreamExt;
+use holdfast_history::Replay;
 use holdfast_log_store::{Attempt, LogStore};
-use holdfast_stream_node::Replay;
 use holdfast_types::{ChannelId, Epoch, LogSegment};
 use holdfast_wal_protocol::{
     Entry, StorageId,

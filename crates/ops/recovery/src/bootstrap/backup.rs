@@ -5,7 +5,9 @@ use std::{fs::File, path::Path, sync::Arc};
 
 use anyhow::{Context, ensure};
 use holdfast_access::Access;
-use holdfast_backup::{Backup, LeftOut, Location, Placement, Progress, RestoreTarget};
+use holdfast_backup::{
+    Backup, LeftOut, Location, Placement, Progress, RecoveryPlan, RestorePlan, RestoreTarget,
+};
 use holdfast_coordinator::{restore_users, users_of};
 use holdfast_crypto::Keys;
 use holdfast_keys::{KeyService, encrypt_new_server};
@@ -15,6 +17,7 @@ use holdfast_meta::{
 };
 use holdfast_proto::backup::BackupName;
 use holdfast_quorum_wal::registry::cluster_id;
+use holdfast_restore::plans::plan_backup;
 use holdfast_runtime::{Clock, Shutdown, SystemClock};
 use holdfast_settings::Config;
 use holdfast_storage::{Manifests, Mirror, Store, mirror::bootstrap::write};
@@ -46,16 +49,8 @@ pub async fn from_backup(
     is_isolated: bool,
 ) -> anyhow::Result<FromBackup> {
     let new = NewDirectory::begin(&config.data_dir)?;
-    let locations = Locations::new(&config.store, &config.data_dir);
-    let location = locations.open_here(&from.location).await?;
-    let mut backup = location.read(&from.name).await?;
-    Box::pin(leave_out_locked(config, &location, &mut backup)).await?;
-    let all: Vec<_> = backup.collections.iter().collect();
-    match location.check_objects(&backup, &all).await {
-        // The other collections may be intact.
-        Err(failure) if failure.code == Code::Corrupt && all.len() > 1 => {}
-        checked => drop(checked?),
-    }
+    let (location, backup, plan) = Box::pin(prepare(from, config, with_users)).await?;
+    let mut backup = follow(backup, plan)?;
     let users = if with_users { users_of(&backup)? } else { None };
     let data = &new.data;
     let store = open_unused_store(config, data).await.context("store")?;
@@ -120,6 +115,52 @@ pub async fn from_backup(
         rows,
         notes,
     })
+}
+
+/// Plans [`from_backup`], and writes nothing.
+///
+/// # Errors
+/// The backup can't be read, or none of its databases can be unlocked.
+pub async fn plan_from_backup(
+    from: &BackupName,
+    config: &Config,
+    with_users: bool,
+) -> anyhow::Result<RecoveryPlan> {
+    let (_, _, plan) = Box::pin(prepare(from, config, with_users)).await?;
+    Ok(plan.recovery)
+}
+
+/// Reads a backup, and plans its restore.
+async fn prepare(
+    from: &BackupName,
+    config: &Config,
+    with_users: bool,
+) -> anyhow::Result<(Location, Backup, RestorePlan)> {
+    let locations = Locations::new(&config.store, &config.data_dir);
+    let location = locations.open_here(&from.location).await?;
+    let mut backup = location.read(&from.name).await?;
+    Box::pin(leave_out_locked(config, &location, &mut backup)).await?;
+    let plan = plan_backup(&location.planner().await?, &backup, with_users).await?;
+    Ok((location, backup, plan))
+}
+
+/// Removes the collections that a plan leaves out from `backup`. Fails if none remains.
+fn follow(mut backup: Backup, mut plan: RestorePlan) -> anyhow::Result<Backup> {
+    let mut first = None;
+    for collection in std::mem::take(&mut backup.collections) {
+        match plan.left_out.remove(&collection.meta.id) {
+            Some(failure) => {
+                let left_out = backup.leave_out(&collection, failure.message.clone());
+                backup.left_out.push(left_out);
+                first.get_or_insert(failure);
+            }
+            None => backup.collections.push(collection),
+        }
+    }
+    match first.filter(|_| backup.collections.is_empty()) {
+        Some(failure) => Err(failure).context("no collection can be restored"),
+        None => Ok(backup),
+    }
 }
 
 /// Removes the databases whose keys are unavailable from `backup`. Runs before anything is written,

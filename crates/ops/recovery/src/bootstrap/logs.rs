@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Context;
 use bytes::Bytes;
+use holdfast_history::{LogContents, Replay};
 use holdfast_log_store::LogStore;
 use holdfast_storage::mirror::bootstrap::{LogRemains, Recovered};
-use holdfast_stream_node::{LogContents, LostChannel, Replay};
+use holdfast_stream_node::LostChannel;
 use holdfast_types::{ChannelId, Epoch, LogSegment, Lsn, Timestamp};
 use holdfast_wal_protocol::{
     Copies, CopyHolder, StorageId,

@@ -27,10 +27,11 @@ pub struct Summary {
 
 impl Summary {
     pub(crate) fn new(recovered: &Recovered, outcome: Outcome) -> Self {
+        let losses = recovered.losses(&outcome);
         Self {
             lacks_definitions: recovered.lacks_definitions(),
             shorter_window: outcome.shorter_window,
-            losses: losses(recovered, &outcome),
+            losses: losses.into_iter().map(|it| it.text).collect(),
             has_gap: !outcome.gaps.is_empty(),
             has_damaged_history: !outcome.damaged_entries.is_empty(),
             collections: outcome.collections,
@@ -94,72 +95,4 @@ impl Summary {
         );
         Ok(())
     }
-}
-
-fn losses(recovered: &Recovered, outcome: &Outcome) -> Vec<String> {
-    let mut lines = Vec::new();
-    for (name, completeness) in &outcome.collections {
-        let said = match completeness {
-            Completeness::Complete => continue,
-            Completeness::UpTo {
-                moment,
-                has_later,
-                problem,
-            } => {
-                let mut said = format!("complete up to {}", moment.to_utc());
-                if *has_later {
-                    said += "; it may have some of the later writes";
-                }
-                if let Some(problem) = problem {
-                    said += &format!("; a later state is given up, because {problem}");
-                }
-                said
-            }
-            Completeness::Damaged {
-                problem,
-                has_earlier,
-            } => {
-                let earlier = if *has_earlier {
-                    ", go back to its newest whole state with `holdfast bootstrap --assume-dead`"
-                } else {
-                    ""
-                };
-                format!(
-                    "can't be opened, because {problem}. Copy what is missing into the object store{earlier}, \
-                     restore the collection from a backup, or drop it"
-                )
-            }
-        };
-        lines.push(format!("collection {name}: {said}"));
-    }
-    lines.extend(outcome.gaps.iter().cloned());
-    lines.extend(outcome.damaged_entries.iter().cloned());
-    if let Some(begin) = outcome.shorter_window {
-        let begin = if begin == Timestamp::MAX {
-            "with this bootstrap".to_owned()
-        } else {
-            format!("at {}", begin.to_utc())
-        };
-        lines.push(format!(
-            "the recovery window begins {begin}, because history/ has no earlier base"
-        ));
-    }
-    if let Some(revision) = recovered.undone_from {
-        lines.push(format!(
-            "changes of databases and collections from revision {revision} on are given up, because an object with an earlier one is \
-             missing in catalog/"
-        ));
-    }
-    for name in &recovered.dropped {
-        lines.push(format!(
-            "collection {name}: it was dropped after the catalog was copied, and stays dropped"
-        ));
-    }
-    for id in &recovered.undefined {
-        lines.push(format!(
-            "the collection with the id {id} is missing: it has objects, but was created after the catalog was copied. \
-             Its objects are left as they are"
-        ));
-    }
-    lines
 }

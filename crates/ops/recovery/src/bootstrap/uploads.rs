@@ -3,9 +3,9 @@
 //! They may be all that is left, and come from a copy of the bucket that was made while they were
 //! written and deleted. So each is verified, and its records show how far the log reaches.
 
+use holdfast_history::LogContents;
 use holdfast_log_store::{LogStore, LogStoreError};
 use holdfast_storage::mirror::bootstrap::Recovered;
-use holdfast_stream_node::LogContents;
 use holdfast_types::ChannelId;
 use holdfast_wal_protocol::bootstrap::UploadedSegment;
 

@@ -50,6 +50,7 @@ fn sample() -> Backup {
     Backup {
         left_out: Vec::new(),
         keyrings: Vec::new(),
+        last_records: Vec::new(),
         name: "nightly".to_owned(),
         ts: Timestamp(77),
         release: "0.1".to_owned(),

@@ -384,12 +384,11 @@ async fn every_kind_of_damage_is_named_and_never_restored() {
             assert!(found[0].contains("default.books"), "{found:?}");
             let refused = world.restore(&backup).await.unwrap_err();
             assert_eq!(refused.code, Code::Corrupt, "{refused}");
-            let checked = world
-                .location
-                .check_objects(&backup, &[&backup.collections[0]])
-                .await;
+            let planner = world.location.planner().await.unwrap();
+            let plan = planner.plan(&backup).await.unwrap();
+            assert!(!plan.recovery.is_complete());
             assert_eq!(
-                checked.is_err(),
+                !plan.left_out.is_empty(),
                 found[0].contains("manifest:") || *expect != "BLAKE3"
             );
             fs::create_dir_all(path.parent().unwrap()).unwrap();

@@ -262,8 +262,12 @@ impl Process {
         let location = self.own.place().await?;
         let backup = location.read(backup).await?;
         let collection = &backup.collections[0];
-        let objects = location.check_objects(&backup, &[collection]).await?;
-        let _pin = self.pins.objects(objects);
+        let plan = location.planner().await?.plan(&backup).await?;
+        if let Some(problem) = plan.recovery.problem() {
+            return Err(Failure::new(holdfast_types::Code::Corrupt, problem));
+        }
+        let paths = Vec::from_iter(plan.files.into_iter().map(|it| it.path));
+        let _pin = self.pins.objects(paths);
         let placement = Placement {
             database: "default".to_owned(),
             name,

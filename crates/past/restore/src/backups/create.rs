@@ -2,9 +2,9 @@
 
 use std::{sync::Arc, time::Duration};
 
-use holdfast_backup::{Backup, Lifecycle, Location, Progress};
+use holdfast_backup::{Backup, Lifecycle, Location, Progress, create::VERIFIED_BYTES_MAX};
 use holdfast_jobs::Claim;
-use holdfast_proto::backup::{BackupName, BackupReport, NewBackup};
+use holdfast_proto::backup::{BackupName, BackupReport, ListBackups, NewBackup};
 use holdfast_types::{Code, Failure, Timestamp};
 
 use super::{snapshots::check_not_of_snapshot, state::PinnedState};
@@ -25,27 +25,35 @@ impl RestoreService {
         let BackupName { location, name } = new.backup();
         check_not_of_snapshot(new.backup())?;
         self.parts.catalog.check_may_write_to(location).await?;
+        let mut revision = self.parts.catalog.due_events().await?.revision;
+        let mut began_ms = Some(self.parts.clock.unix_ms());
         let made = match location.as_str() {
             OWN_STORE => self.create_own_backup(new, progress, claim).await,
             _ => self.create_copied_backup(new, progress, claim).await,
         };
         let (backup, note) = match made {
             Err(failure) if claim.is_resumed() => {
+                // Nothing says when the earlier attempt began.
+                revision = 0;
+                began_ms = None;
                 let made = self.made_before(new.backup(), claim).await;
                 (made.ok_or(failure)?, None)
             }
             made => made?,
         };
-        if location != OWN_STORE && new.scopes.is_empty() && backup.left_out.is_empty() {
+        let summary = backup.summary();
+        if location != OWN_STORE && new.scopes.is_empty() {
+            let is_verified = new.is_full || summary.bytes <= VERIFIED_BYTES_MAX;
             self.parts
                 .catalog
                 .record_backup(new.backup(), backup.ts, |record| {
-                    record.has_everything = true;
+                    record.has_everything = backup.left_out.is_empty();
+                    record.revision = revision;
+                    record.verified_ms = began_ms.filter(|_| is_verified);
                     record.requested_ms = Some(claim.job().created_ms);
                 })
                 .await?;
         }
-        let summary = backup.summary();
         tracing::info!(
             backup = name, location, ts = %backup.ts, bytes = summary.bytes,
             copied = progress.now().bytes_copied, collections = summary.collections.len(), "backup made"
@@ -80,6 +88,9 @@ impl RestoreService {
             begun = begun.in_full();
         }
         progress.enter("reading the state");
+        // The state's timestamp is chosen after this, so the backup has these records.
+        let ends = self.log_ends().await?.into_values();
+        begun.last_records = ends.map(|(last, _)| last).collect();
         let (PinnedState { state, pins, .. }, left_out) = self.state_now(new).await?;
         begun.left_out = left_out;
         claim.add_to_checkpoint(&[state.ts.0]).await?;
@@ -113,12 +124,16 @@ impl RestoreService {
         }
     }
 
-    pub(super) async fn list_backups(
-        &self,
-        location: &str,
-        name: Option<&str>,
-    ) -> Result<BackupReport, Failure> {
-        self.open_location(location).await?.listing(name).await
+    pub(super) async fn list_backups(&self, list: &ListBackups) -> Result<BackupReport, Failure> {
+        let location = self.open_location(&list.location).await?;
+        match (&list.name, &list.plan) {
+            (name, None) => location.listing(name.as_deref()).await,
+            (Some(name), Some(options)) => {
+                let backup = location.read(name).await?;
+                Box::pin(self.plan_restore(&location, &backup, options.with_users)).await
+            }
+            (None, Some(_)) => Err(Failure::invalid("plan: name the backup to plan for")),
+        }
     }
 
     pub(super) async fn verify_backup(
@@ -127,9 +142,18 @@ impl RestoreService {
         progress: &Progress,
     ) -> Result<BackupReport, Failure> {
         let location = self.open_location(&backup.location).await?;
+        let began_ms = self.parts.clock.unix_ms();
         let report = location.verification(&backup.name, progress).await?;
         if !report.damage.is_empty() {
             self.record_test(backup, &report).await?;
+        } else if !location.is_own() {
+            for verified in &report.backups {
+                let ts = Timestamp(verified.timestamp);
+                self.parts
+                    .catalog
+                    .record_backup(backup, ts, |record| record.verified_ms = Some(began_ms))
+                    .await?;
+            }
         }
         Ok(report)
     }
@@ -142,7 +166,7 @@ impl RestoreService {
     ) -> Result<(), Failure> {
         let now_ms = self.parts.clock.unix_ms();
         // Other backups may share what is damaged.
-        self.inspections.forget();
+        self.inspections.forget_backups();
         for tested in &report.backups {
             self.parts
                 .catalog

@@ -1,132 +1,325 @@
-//! Whether the newest backups could be restored on a new server.
+//! Plans a recovery from the newest backups in each location, and compares it with the server.
 //!
-//! An inspection reads a backup's document and manifests, lists its objects, and asks its root keys. It
-//! reads no rows, so only a test finds altered bytes.
+//! A plan reads a backup's document and manifests, lists its objects, and asks its root keys. It reads
+//! no rows, so what was verified is reported separately.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
+    collections::{BTreeMap, HashSet},
+    sync::Arc,
 };
 
-use futures::future::join_all;
-use holdfast_meta::BackupRecord;
-use holdfast_node_api::coordinator::InspectedBackup;
-use holdfast_proto::backup::BackupName;
+use futures::{FutureExt, future::join_all};
+use holdfast_backup::{Backup, Location, OpenLocation, Planner, RecoveryPlan};
+use holdfast_meta::{BackupRecord, Catalog, DueCause, DueEvents};
+use holdfast_node_api::coordinator::{InspectedBackup, VerifiedObjects};
+use holdfast_storage::{Digest, Store, metered::Meter};
 use holdfast_types::{Code, Failure, Timestamp};
-use parking_lot::Mutex;
-use tokio::time::{Instant, timeout};
 
-use crate::RestoreService;
+use super::{create::may_block, live::Live};
+use crate::{
+    RestoreService,
+    inspections::{Finding, too_slow},
+    plans::plan_backup,
+};
 
-/// For how long a successful inspection counts, unless a fresh one is asked for.
-const VALID_FOR: Duration = Duration::from_secs(15 * 60);
-/// Timeout of an inspection. A location that takes longer counts as unreachable.
-const INSPECTION_MAX: Duration = Duration::from_secs(20);
-/// Maximum number of backups per location that are inspected in search of an intact one.
+/// Maximum number of backups per location that are planned in search of an intact one.
 const BACKUPS_MAX: usize = 3;
+/// Clocks that differ by less than this many milliseconds count as right. Timestamps are ahead by a
+/// few seconds after every start.
+const CLOCK_ERROR_MAX_MS: u64 = 10_000;
 
-/// A copy that is inspected.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Inspected {
-    Backup(Timestamp),
-    SecondBucket,
+/// What an inspection has found out about one backup.
+#[derive(Clone)]
+pub(crate) struct PlannedBackup {
+    record: BackupRecord,
+    /// The plan, if it is complete.
+    plan: Result<RecoveryPlan, Failure>,
+    verified: Option<Verified>,
 }
 
-/// When each copy last passed an inspection.
-#[derive(Default)]
-pub(crate) struct Inspections(Mutex<BTreeMap<Inspected, Instant>>);
+/// The objects of a backup that were compared with their hashes.
+#[derive(Clone)]
+struct Verified {
+    objects: u64,
+    at_ms: u64,
+    /// The backup for which that was done.
+    backup: String,
+}
 
-impl Inspections {
-    pub(crate) fn forget(&self) {
-        self.0.lock().clear();
-    }
-
-    /// Runs an inspection, unless the copy has passed one recently.
-    pub(crate) async fn run(
-        &self,
-        copy: Inspected,
-        inspection: impl Future<Output = Result<(), Failure>>,
-    ) -> Result<(), Failure> {
-        self.0.lock().retain(|_, at| at.elapsed() < VALID_FOR);
-        if self.0.lock().contains_key(&copy) {
-            return Ok(());
-        }
-        timeout(INSPECTION_MAX, inspection).await.map_err(|_| {
-            Failure::new(Code::Unavailable, "its location does not answer in time")
-        })??;
-        self.0.lock().insert(copy, Instant::now());
-        Ok(())
+impl Finding for Vec<PlannedBackup> {
+    fn is_intact(&self) -> bool {
+        self.iter().all(|it| it.plan.is_ok())
     }
 }
 
 impl RestoreService {
-    /// Inspects the whole-server backups in each location, from the newest down to the first
+    /// Inspects the backups of the whole server in each location, from the newest down to the first
     /// without a problem.
-    pub(crate) async fn inspect_backups(&self) -> Result<Vec<InspectedBackup>, Failure> {
-        let mut records = self.parts.catalog.backup_records().await?;
-        records.retain(|record| record.has_everything);
-        let locations: BTreeSet<&str> = records.iter().map(|it| &*it.backup.location).collect();
+    pub(crate) async fn inspect_backups(
+        &self,
+        live: &Live,
+        is_fresh: bool,
+    ) -> Result<Vec<InspectedBackup>, Failure> {
+        let records = self.parts.catalog.backup_records().await?;
+        let events = self.due_events(&records, live).await?;
+        let mut locations: BTreeMap<String, Vec<BackupRecord>> = BTreeMap::new();
+        for record in records {
+            let location = record.backup.location.clone();
+            locations.entry(location).or_default().push(record);
+        }
         let mut inspections = Vec::new();
-        for location in locations {
-            inspections.push(
-                self.inspect_location(
-                    records
-                        .iter()
-                        .filter(|it| it.backup.location == location)
-                        .collect(),
-                ),
-            );
+        for records in locations.into_values() {
+            inspections.push(self.inspect_location(records, live, &events, is_fresh));
         }
         Ok(join_all(inspections).await.concat())
     }
 
-    async fn inspect_location(&self, records: Vec<&BackupRecord>) -> Vec<InspectedBackup> {
-        let passed_ms = records.iter().filter_map(|it| it.passed_ms).max();
-        let mut inspected = Vec::new();
-        for record in records.into_iter().take(BACKUPS_MAX) {
-            let failure = self.inspect_unless_known(record).await.err();
-            let is_unreachable = failure
-                .as_ref()
-                .is_some_and(|it| it.code == Code::Unavailable);
-            let is_last = failure.is_none() || is_unreachable;
-            let now_ms = self.parts.clock.unix_ms();
-            inspected.push(InspectedBackup {
+    /// Returns what has made a backup due, after noting a clock that has gone back. That must be
+    /// stored, because nothing shows it any more once the clock has caught up.
+    async fn due_events(
+        &self,
+        records: &[BackupRecord],
+        live: &Live,
+    ) -> Result<DueEvents, Failure> {
+        let catalog = &self.parts.catalog;
+        let events = catalog.due_events().await?;
+        let now_ms = self.parts.clock.unix_ms();
+        let has_gone_back = records.iter().any(|it| {
+            it.is_of_whole_server()
+                && events.since(it, DueCause::Clock).is_none()
+                && is_misdated(it, live.newest, now_ms)
+        });
+        if !has_gone_back {
+            return Ok(events);
+        }
+        let noting = catalog.note_backup_due(DueCause::Clock, "the clock has gone back");
+        noting.await?;
+        catalog.due_events().await
+    }
+
+    async fn inspect_location(
+        &self,
+        records: Vec<BackupRecord>,
+        live: &Live,
+        events: &DueEvents,
+        is_fresh: bool,
+    ) -> Vec<InspectedBackup> {
+        let Some(newest) = records.iter().find(|it| it.is_of_whole_server()) else {
+            return Vec::new();
+        };
+        let inspector = Inspector {
+            locations: Arc::clone(&self.parts.locations),
+            catalog: Arc::clone(&self.parts.catalog),
+            records: records.clone(),
+        };
+        let location = newest.backup.location.clone();
+        let paced = self.inspections.of_location(&location);
+        let inspect = move |meter| inspector.run(location, meter).boxed();
+        let inspected = paced.get(records.clone(), is_fresh, inspect).await;
+        let began = inspected.as_ref().map(|it| it.began);
+        let found = inspected.map_or_else(|| Err(too_slow()), |it| it.found);
+        let planned = found.unwrap_or_else(|failure| {
+            vec![PlannedBackup {
+                record: newest.clone(),
+                plan: Err(failure),
+                verified: None,
+            }]
+        });
+
+        let now_ms = self.parts.clock.unix_ms();
+        // A time that has not come yet proves nothing.
+        let age_of = |ms: u64| {
+            (ms <= now_ms.saturating_add(CLOCK_ERROR_MAX_MS)).then(|| now_ms.saturating_sub(ms))
+        };
+        let tests = records
+            .iter()
+            .filter_map(|it| Some((age_of(it.passed_ms?)?, &it.backup.name)));
+        let test = tests.min();
+        let describe = |planned: PlannedBackup| {
+            let record = &planned.record;
+            let plan = planned.plan.as_ref().ok();
+            let failure = planned.plan.as_ref().err();
+            InspectedBackup {
                 location: record.backup.location.clone(),
                 name: record.backup.name.clone(),
+                timestamp: record.ts.0,
                 age_ms: now_ms.saturating_sub(record.complete_until_ms()),
-                test_age_ms: passed_ms.map(|ms| now_ms.saturating_sub(ms)),
-                problem: failure.map(|it| it.message),
-                is_unreachable,
-            });
-            if is_last {
+                is_misdated: events.since(record, DueCause::Clock).is_some(),
+                outdated_by: events.since(record, DueCause::Rows).map(str::to_owned),
+                test_age_ms: test.map(|(age_ms, _)| age_ms),
+                tested: test.map(|(_, name)| name.clone()).unwrap_or_default(),
+                problem: failure.map(|it| it.message.clone()),
+                is_unreachable: failure.is_some_and(|it| it.code == Code::Unavailable),
+                plan: plan.zip(began).map(|(plan, at)| live.compare(plan, at)),
+                lacks_users: plan.is_some_and(|it| it.users.is_none()) && live.has_users(),
+                verified: planned.verified.as_ref().and_then(|it| {
+                    Some(VerifiedObjects {
+                        objects: it.objects,
+                        age_ms: age_of(it.at_ms)?,
+                        backup: it.backup.clone(),
+                    })
+                }),
+            }
+        };
+        planned.into_iter().map(describe).collect()
+    }
+}
+
+/// Whether the clock has gone back since a backup was requested. Timestamps never go back, so
+/// `newest` is then further ahead of the clock than the backup's timestamp was.
+fn is_misdated(record: &BackupRecord, newest: Timestamp, now_ms: u64) -> bool {
+    let lead_then_ms = record.ts.unix_ms() - record.complete_until_ms();
+    let lead_ms = newest.max(record.ts).unix_ms().saturating_sub(now_ms);
+    lead_ms > lead_then_ms + CLOCK_ERROR_MAX_MS
+}
+
+/// One inspection of a location, which may outlast its caller.
+struct Inspector {
+    locations: Arc<dyn OpenLocation>,
+    catalog: Arc<Catalog>,
+    /// The records of the location, the newest first.
+    records: Vec<BackupRecord>,
+}
+
+impl Inspector {
+    async fn run(self, name: String, meter: Meter) -> Result<Vec<PlannedBackup>, Failure> {
+        let locations = Arc::clone(&self.locations);
+        let place = name.clone();
+        let objects = may_block(move || locations.existing(&place)).await?;
+        let objects = meter.view(Arc::new(Store::without_cache(objects)));
+        let location = Location::open(objects, &name).await?;
+        let planner = location.planner().await?;
+        let mut planned: Vec<PlannedBackup> = Vec::new();
+        let mut tried = 0;
+        for record in &self.records {
+            if !record.is_of_whole_server() {
+                continue;
+            }
+            let read = read(&location, record).await;
+            // A damaged collection makes every backup partial, and they must not hide a whole one.
+            let is_partial = read.as_ref().is_ok_and(|it| !it.left_out.is_empty());
+            if is_partial && !planned.is_empty() {
+                continue;
+            }
+            let found = match read {
+                Ok(backup) => Box::pin(self.plan(&location, &planner, record, &backup)).await,
+                Err(failure) => Err(failure),
+            };
+            tried += usize::from(!is_partial);
+            let goes_on = found.as_ref().is_err_and(|it| it.code != Code::Unavailable);
+            planned.push(found.unwrap_or_else(|failure| PlannedBackup {
+                record: record.clone(),
+                plan: Err(failure),
+                verified: None,
+            }));
+            if !goes_on || tried == BACKUPS_MAX {
                 break;
             }
         }
-        inspected
+        Ok(planned)
     }
 
-    async fn inspect_unless_known(&self, record: &BackupRecord) -> Result<(), Failure> {
+    /// Plans a recovery from a backup. Fails unless the plan is complete.
+    async fn plan(
+        &self,
+        location: &Location,
+        planner: &Planner<'_>,
+        record: &BackupRecord,
+        backup: &Backup,
+    ) -> Result<PlannedBackup, Failure> {
         if let Some(damage) = &record.damage {
-            return Err(Failure::new(
-                Code::Corrupt,
-                format!("it has failed a test: {damage}"),
-            ));
+            let failed = format!("it has failed a test: {damage}");
+            return Err(Failure::new(Code::Corrupt, failed));
         }
-        self.inspections
-            .run(
-                Inspected::Backup(record.ts),
-                Box::pin(self.inspect(&record.backup, record.ts)),
-            )
-            .await
+        let plan = plan_backup(planner, backup, true).await?;
+        if let Some(problem) = plan.recovery.problem() {
+            return Err(Failure::new(Code::Corrupt, problem));
+        }
+        backup.check_root_keys(&self.catalog).await?;
+        let verified = match verified_ms(record) {
+            Some(at_ms) => Some(Verified {
+                objects: plan.recovery.objects.unwrap_or(0),
+                at_ms,
+                backup: backup.name.clone(),
+            }),
+            None => {
+                let files = Vec::from_iter(plan.files.iter().map(|it| it.blake3));
+                self.verified_with_another(location, planner, &files).await
+            }
+        };
+        Ok(PlannedBackup {
+            record: record.clone(),
+            plan: Ok(plan.recovery),
+            verified,
+        })
     }
 
-    async fn inspect(&self, name: &BackupName, ts: Timestamp) -> Result<(), Failure> {
-        let location = self.open_location(&name.location).await?;
-        let backup = location.read(&name.name).await?;
-        if backup.ts != ts {
-            return Err(Failure::invalid("another backup has taken its name"));
-        }
-        location.check_complete(&backup).await?;
-        backup.check_root_keys(&self.parts.catalog).await
+    /// Counts the files that a backup shares with the one that was verified last.
+    async fn verified_with_another(
+        &self,
+        location: &Location,
+        planner: &Planner<'_>,
+        files: &[Digest],
+    ) -> Option<Verified> {
+        let record = self.records.iter().max_by_key(|it| verified_ms(it))?;
+        let at_ms = verified_ms(record)?;
+        let other = read(location, record).await.ok()?;
+        let theirs = Box::pin(planner.plan(&other)).await.ok()?.files;
+        let theirs: HashSet<Digest> = theirs.iter().map(|it| it.blake3).collect();
+        let shared = files.iter().filter(|it| theirs.contains(*it)).count();
+        (shared > 0).then_some(Verified {
+            objects: shared as u64,
+            at_ms,
+            backup: other.name,
+        })
+    }
+}
+
+async fn read(location: &Location, record: &BackupRecord) -> Result<Backup, Failure> {
+    let backup = location.read(&record.backup.name).await?;
+    if backup.ts != record.ts {
+        return Err(Failure::invalid("another backup has taken its name"));
+    }
+    Ok(backup)
+}
+
+/// When all objects of a backup were last found intact. A test restore begins with that.
+fn verified_ms(record: &BackupRecord) -> Option<u64> {
+    let last = record.verified_ms.max(record.passed_ms);
+    last.filter(|_| record.damage.is_none())
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_proto::backup::BackupName;
+
+    use super::*;
+
+    /// Judges a backup with these times, in seconds.
+    fn misdated((requested, ts): (u64, u64), (now, newest): (u64, u64)) -> bool {
+        let record = BackupRecord {
+            backup: BackupName::default(),
+            ts: Timestamp::from_unix_ms(ts * 1_000),
+            has_everything: true,
+            passed_ms: None,
+            damage: None,
+            requested_ms: Some(requested * 1_000),
+            revision: 0,
+            verified_ms: None,
+        };
+        is_misdated(
+            &record,
+            Timestamp::from_unix_ms(newest * 1_000),
+            now * 1_000,
+        )
+    }
+
+    #[test]
+    fn a_clock_that_has_gone_back_is_noticed_even_if_the_age_is_positive() {
+        assert!(!misdated((1_000, 1_000), (5_000, 5_002)));
+        assert!(misdated((1_000, 1_000), (400, 0)));
+        assert!(misdated((1_000, 1_000), (4_400, 5_000)));
+        // The timestamps were ahead already when the backup was made.
+        assert!(!misdated((1_000, 9_000), (1_500, 9_000)));
     }
 }

@@ -98,34 +98,19 @@ pub(super) async fn check_selected<'b>(
     report: &mut BackupReport,
 ) -> Result<(Vec<Selected<'b>>, Vec<ObjectPath>), Failure> {
     let all = Vec::from_iter(selected.iter().map(|it| it.collection));
-    match location.check_objects(backup, &all).await {
-        Err(failure) if failure.code == Code::Corrupt => {}
-        objects => return Ok((selected, objects?)),
-    }
+    let planner = location.planner().await?;
+    let mut plan = Box::pin(planner.plan_some(backup, &all)).await?;
     let mut intact = Vec::new();
-    let mut objects = Vec::new();
     for one in selected {
-        let paths = if location.is_own() {
-            location
-                .files(one.collection)
-                .await
-                .map(|files| files.into_iter().map(|it| it.path).collect())
-        } else {
-            location.check_objects(backup, &[one.collection]).await
-        };
-        match paths {
-            Err(failure) if failure.code == Code::Corrupt => report.damage.push(
-                backup
-                    .leave_out(one.collection, failure.message)
-                    .to_string(),
-            ),
-            paths => {
-                objects.extend(paths?);
-                intact.push(one);
+        match plan.left_out.remove(&one.collection.meta.id) {
+            Some(failure) => {
+                let left_out = backup.leave_out(one.collection, failure.message);
+                report.damage.push(left_out.to_string());
             }
+            None => intact.push(one),
         }
     }
-    Ok((intact, objects))
+    Ok((intact, plan.files.into_iter().map(|it| it.path).collect()))
 }
 
 /// Refuses a backup that would leave out everything.

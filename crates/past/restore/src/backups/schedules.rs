@@ -9,7 +9,9 @@ use std::{collections::HashSet, time::Duration};
 
 use futures::future::join_all;
 use holdfast_backup::Progress;
-use holdfast_meta::{Job, JobState, Schedule, ScheduleStep, StoredSchedule, Transition, Work};
+use holdfast_meta::{
+    BackupRecord, Job, JobState, Schedule, ScheduleStep, StoredSchedule, Transition, Work,
+};
 use holdfast_proto::backup::{BackupOutcome, BackupTask, NewBackup, Problem};
 use holdfast_runtime::Shutdown;
 use holdfast_types::{Code, Failure};
@@ -89,6 +91,11 @@ impl RestoreService {
         if self.note_outcome(schedule, &mut status.deletion).await? == Some(false) {
             status.deletion.good_ms = newest_ms;
         }
+        // A backup that came early displaces none: the operator may still be restoring from them.
+        let before_ms = read.status.backup.good_ms;
+        if before_ms > 0 && before_ms < newest_ms && newest_ms < schedule.backup_after(before_ms) {
+            status.deletion.good_ms = newest_ms;
+        }
         // A partial backup does not count as good, but older ones of its kind expire.
         if let Some(id) = read.status.backup.job
             && status.backup.job.is_none()
@@ -119,7 +126,10 @@ impl RestoreService {
         }
         // A deletion yields to a backup, so back-to-back backups would leave all objects.
         let is_idle = status.backup.job.is_none() && status.deletion.job.is_none();
-        if is_idle && schedule.next_backup(&status, now_ms) <= now_ms {
+        let is_due = is_idle
+            && (schedule.next_backup(&status, now_ms) <= now_ms
+                || self.is_due_early(schedule, &status.backup, now_ms).await?);
+        if is_due {
             let task = work_of(BackupTask::Create(NewBackup {
                 backup: Some(schedule.backup_at(now_ms)),
                 ..schedule.template.clone()
@@ -153,6 +163,33 @@ impl RestoreService {
             .catalog
             .advance_schedule(read, &status, &jobs)
             .await
+    }
+
+    /// Whether a restore, a large import or a wrong clock has come after the newest backup in the
+    /// location of a schedule for the whole server.
+    async fn is_due_early(
+        &self,
+        schedule: &Schedule,
+        last: &ScheduleStep,
+        now_ms: u64,
+    ) -> Result<bool, Failure> {
+        let location = &schedule.template.backup().location;
+        // Failures have their own pause, and the names of backups have whole seconds.
+        if location.is_empty()
+            || !schedule.template.scopes.is_empty()
+            || last.problem.is_some()
+            || last.started_ms / 1_000 == now_ms / 1_000
+        {
+            return Ok(false);
+        }
+        let catalog = &self.parts.catalog;
+        let revision = catalog.due_events().await?.last();
+        if revision == 0 {
+            return Ok(false);
+        }
+        let records = catalog.backup_records().await?;
+        let covers = |it: &BackupRecord| it.backup.location == *location && it.revision >= revision;
+        Ok(!records.iter().any(covers))
     }
 
     /// The rows in the backup that a job has made.

@@ -1,12 +1,27 @@
 //! What the coordinator knows for the verdict: the state of the backups, the second bucket and the scrub.
 
-use std::sync::atomic::Ordering::Relaxed;
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
+use futures::FutureExt;
+use holdfast_access::Access;
+use holdfast_backup::{RecoveryPlan, plan::named};
+use holdfast_meta::{Catalog, CatalogSnapshot};
 use holdfast_node_api::coordinator::{CopiesReport, InspectCopiesRequest};
-use holdfast_storage::{mirror::Mirror, second_bucket::Progress};
+use holdfast_storage::{Mirror, Store, metered::Meter, second_bucket::Progress};
 use holdfast_types::{Code, Failure};
+use tokio::time::{Instant, sleep};
 
-use crate::{RestoreService, backups::Inspected};
+use crate::{
+    RestoreService,
+    backups::Live,
+    plans::{StorePlan, plan_store},
+};
+
+/// How long the second bucket gets for a change that it may not have heard of yet.
+const SETTLING: Duration = Duration::from_secs(1);
 
 impl RestoreService {
     /// See [`holdfast_node_api::Coordinator::inspect_copies`].
@@ -17,9 +32,6 @@ impl RestoreService {
         &self,
         request: &InspectCopiesRequest,
     ) -> Result<CopiesReport, Failure> {
-        if request.is_fresh {
-            self.inspections.forget();
-        }
         let scrubbed_ms = self.scrubber.full_ms.load(Relaxed);
         let parts = self
             .scrubber
@@ -30,46 +42,177 @@ impl RestoreService {
             .ok_or_else(|| {
                 Failure::new(Code::Unavailable, "the coordinator is starting or stopping")
             })?;
-        let (backups, inspected) = tokio::join!(
-            self.inspect_backups(),
-            self.inspect_second_bucket(&parts.second_bucket)
+        let live = Box::pin(self.live()).await;
+        let (backups, second) = tokio::join!(
+            Box::pin(self.inspect_backups(&live, request.is_fresh)),
+            Box::pin(self.inspect_second_bucket(&parts.second_bucket, &live, request.is_fresh))
         );
-        let second = parts.second_bucket.status();
         Ok(CopiesReport {
             backups: backups?,
-            second_bucket_lag_ms: second
-                .as_ref()
-                .map(|it| u64::try_from(it.lag.as_millis()).unwrap_or(u64::MAX)),
-            second_bucket_problems: second
-                .into_iter()
-                .flat_map(|it| it.problems)
-                .chain(inspected.err().map(|it| it.message))
-                .collect(),
+            has_users: live.has_users(),
             damage: parts.findings.summary(1).1,
             unscrubbed_ms: self.parts.clock.unix_ms().saturating_sub(scrubbed_ms),
+            ..second
         })
     }
 
-    /// Checks that the second bucket still has the catalog's mirror. An idle server writes nothing
-    /// there, and would not notice that somebody has emptied it.
-    async fn inspect_second_bucket(&self, second: &Progress) -> Result<(), Failure> {
-        if !second.is_open() {
-            return Ok(());
-        }
-        let inspection = async {
-            if let Some(store) = second.store().await?
-                && Mirror::new(store).read().await?.is_some()
-            {
-                return Ok(());
+    /// Returns a report with the fields about the second bucket.
+    async fn inspect_second_bucket(
+        &self,
+        second: &Progress,
+        live: &Live,
+        is_fresh: bool,
+    ) -> CopiesReport {
+        let paced = &self.inspections.second_bucket;
+        let inspected = if is_following(second) {
+            let inspector = Inspector {
+                second: second.clone(),
+                catalog: Arc::clone(&self.parts.catalog),
+                access: Arc::clone(&self.parts.access),
+            };
+            let inspect = move |meter| inspector.run(meter).boxed();
+            paced.get(Vec::new(), is_fresh, inspect).await
+        } else {
+            None
+        };
+        let Some(status) = second.status() else {
+            return CopiesReport::default();
+        };
+        let mut report = CopiesReport {
+            second_bucket_lag_ms: Some(u64::try_from(status.lag.as_millis()).unwrap_or(u64::MAX)),
+            is_second_bucket_unchecked: inspected.is_none(),
+            ..CopiesReport::default()
+        };
+        match inspected.map(|it| (it.found, it.began)) {
+            None => {}
+            Some((Err(failure), _)) => {
+                report.is_second_bucket_incomplete = failure.code == Code::Corrupt;
+                report.second_bucket_problems.push(failure.message);
             }
-            second.report_loss();
-            Err(Failure::new(
+            Some((Ok(mut plan), listed)) => {
+                // The plan has confirmed what the copier said then, and the copier has gone on.
+                for (channel, copied) in second.copied() {
+                    let last = plan.last_records.entry(channel).or_default();
+                    *last = copied.max(*last);
+                }
+                let mut compared = live.compare(&plan, listed);
+                // The same goes for the collections and users that are newer than the plan.
+                compared.lacks.clear();
+                report.second_bucket_plan = Some(compared);
+            }
+        }
+        report.second_bucket_problems.extend(status.problems);
+        report
+    }
+}
+
+/// Whether the copier has opened the second bucket, and knows of no problem.
+fn is_following(second: &Progress) -> bool {
+    second.is_open() && second.status().is_some_and(|it| it.problems.is_empty())
+}
+
+/// One inspection of the second bucket, which may outlast its caller.
+struct Inspector {
+    second: Progress,
+    catalog: Arc<Catalog>,
+    access: Arc<Access>,
+}
+
+impl Inspector {
+    /// Plans a bootstrap from the second bucket. Fails unless it would give all that the copier has
+    /// put there. An idle server writes nothing, and would not notice a loss otherwise.
+    async fn run(self, meter: Meter) -> Result<RecoveryPlan, Failure> {
+        let began = Instant::now();
+        let collections = self.catalog.snapshot();
+        let users = self.access.export().await.ok();
+        let mut is_settled = false;
+        let failure = loop {
+            let lag = self.second.status().unwrap_or_default().lag;
+            // A copier that is behind need not have these definitions yet, and its lag says so.
+            let is_compared = !is_settled || lag + SETTLING <= began.elapsed();
+            let failure = match Box::pin(self.plan(&meter)).await {
+                Err(failure) => failure,
+                Ok(mut plan) => {
+                    let missing = &mut plan.recovery.missing;
+                    if is_compared {
+                        missing.extend(self.lost_schemas(&collections, &plan.catalog));
+                        if users.is_some()
+                            && plan.users != users
+                            && self.access.export().await.ok() == users
+                        {
+                            missing.push("catalog/ lacks changes of users or roles".to_owned());
+                        }
+                    }
+                    match plan.recovery.problem() {
+                        None => return Ok(plan.recovery),
+                        Some(problem) => Failure::new(Code::Corrupt, problem)
+                            .within("a bootstrap from it would be incomplete"),
+                    }
+                }
+            };
+            if is_settled || failure.code != Code::Corrupt {
+                break failure;
+            }
+            // The copier writes and deletes meanwhile, so only what is missing twice is lost.
+            is_settled = true;
+            sleep(SETTLING).await;
+        };
+        if failure.code == Code::Corrupt && is_following(&self.second) {
+            self.second.report_loss();
+        }
+        Err(failure)
+    }
+
+    /// Makes the plan, and compares it with the records that were copied before.
+    async fn plan(&self, meter: &Meter) -> Result<StorePlan, Failure> {
+        let copied = self.second.copied();
+        let mut planned = None;
+        if let Some(store) = self.second.store().await? {
+            let mirror = Mirror::new(Arc::new(Store::without_cache(meter.view(store))));
+            planned = Box::pin(plan_store(&mirror)).await?;
+        }
+        let Some(mut plan) = planned else {
+            self.second.report_loss();
+            return Err(Failure::new(
                 Code::Unavailable,
                 "it was emptied, or a server was bootstrapped from it; an emptied one is being filled again",
-            ))
+            ));
         };
-        self.inspections
-            .run(Inspected::SecondBucket, Box::pin(inspection))
-            .await
+        for (channel, last) in &plan.recovery.last_records {
+            if let Some(copied) = copied.get(channel).filter(|copied| *copied > last) {
+                let first = last.next();
+                let lost = format!("it has lost records {first} to {copied} of channel {channel}");
+                plan.recovery.missing.push(lost);
+            }
+        }
+        let databases = Vec::from_iter(plan.catalog.databases().cloned());
+        for database in databases {
+            let Some(keyring) = plan.catalog.keyrings().of(database.id).cloned() else {
+                continue;
+            };
+            match self.catalog.try_unwrap(&keyring).await {
+                Err(locked) if locked.code == Code::Locked => {
+                    let name = &database.name;
+                    let problem = format!("on a new server, database {name} is locked: {locked}");
+                    plan.recovery.missing.push(problem);
+                }
+                unwrapped => unwrapped?,
+            }
+        }
+        Ok(plan)
+    }
+
+    /// Names the collections that have not changed since `before`, and that `copy` does not have as
+    /// they are.
+    fn lost_schemas(&self, before: &CatalogSnapshot, copy: &CatalogSnapshot) -> Option<String> {
+        let now = self.catalog.snapshot();
+        let lost = before.collections().filter(|meta| {
+            now.collection(meta.id) == Some(*meta) && copy.collection(meta.id) != Some(*meta)
+        });
+        let names = Vec::from_iter(lost.map(|meta| meta.name.clone()));
+        (!names.is_empty()).then(|| {
+            let collections = named("collection", &names);
+            format!("catalog/ lacks the present definition of {collections}")
+        })
     }
 }

@@ -123,6 +123,8 @@ impl Stored for BackupRecord {
             passed_ms: self.passed_ms.unwrap_or(0),
             damage: self.damage.clone(),
             requested_ms: self.requested_ms,
+            revision: self.revision,
+            verified_ms: self.verified_ms,
         }
     }
 
@@ -137,6 +139,8 @@ impl Stored for BackupRecord {
             passed_ms: (wire.passed_ms > 0).then_some(wire.passed_ms),
             damage: wire.damage,
             requested_ms: wire.requested_ms,
+            revision: wire.revision,
+            verified_ms: wire.verified_ms,
         })
     }
 }

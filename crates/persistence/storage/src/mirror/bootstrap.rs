@@ -2,8 +2,11 @@
 //!
 //! What is kept about the channels depends on the logs, so the caller adds that. Once it knows what
 //! is left of them, [`Recovered::open_shards`] decides from which state each shard continues.
+//!
+//! [`Mirror::rehearse`] and [`Recovered::judge_shards`] are the parts of that which write nothing.
 
 mod definitions;
+mod losses;
 mod outcome;
 mod source;
 #[cfg(test)]
@@ -26,7 +29,7 @@ use holdfast_types::{
     ChannelId, Code, Coded, CollectionId, Epoch, Failure, Lsn, ShardId, Timestamp,
 };
 
-use super::{LOG_NODES, Mirror, Position};
+use super::{LOG_NODES, Mirror, Mirrored, Position};
 use crate::{
     StorageError, Store,
     archive::Archive,
@@ -42,6 +45,7 @@ use crate::{
 
 use definitions::Definitions;
 
+pub use losses::Loss;
 pub use outcome::{Completeness, LogRemains, Outcome};
 
 /// Metadata that were recovered from the objects of a store.
@@ -64,6 +68,8 @@ pub struct Recovered {
     pub dropped: Vec<String>,
     /// Whether the store was the second bucket of a server, and so may be behind its logs.
     was_second: bool,
+    /// The channels of which that second bucket had archived records.
+    archived: BTreeSet<ChannelId>,
     /// Whether the hashes of files are compared, and not only their sizes.
     verifies: bool,
     /// The timeline that begins with these metadata.
@@ -92,6 +98,28 @@ impl Recovered {
     #[must_use]
     pub fn catalog(&self) -> Arc<CatalogSnapshot> {
         self.catalog.snapshot()
+    }
+
+    /// The recovered definitions, as a metadata store in memory.
+    #[must_use]
+    pub fn definitions(&self) -> Arc<dyn MetaStore> {
+        Arc::clone(&self.meta)
+    }
+
+    /// The channels that have a shard.
+    #[must_use]
+    pub fn used_channels(&self) -> BTreeSet<ChannelId> {
+        used_channels(&self.catalog())
+    }
+
+    /// The number of manifests and files from which the collections continue.
+    #[must_use]
+    pub fn needed_objects(&self) -> u64 {
+        let catalog = self.catalog();
+        let shards = self.found.shards.iter();
+        let used = shards.filter(|(shard, _)| catalog.collection(shard.collection).is_some());
+        let states = used.filter_map(|(_, found)| found.state.as_ref());
+        states.map(|it| 1 + it.objects().count() as u64).sum()
     }
 
     /// Whether the objects show that schema changes are missing from the mirror. A second bucket
@@ -212,6 +240,13 @@ impl Recovered {
     }
 }
 
+/// The channels on which a catalog has a shard.
+#[must_use]
+pub fn used_channels(catalog: &CatalogSnapshot) -> BTreeSet<ChannelId> {
+    let collections = catalog.collections();
+    collections.flat_map(|it| it.shards.clone()).collect()
+}
+
 /// The name of a collection's database.
 fn database_of<'c>(catalog: &'c CatalogSnapshot, collection: &CollectionMeta) -> &'c str {
     let database = catalog.database_by_id(collection.database);
@@ -258,6 +293,18 @@ pub enum BootstrapError {
     Catalog(#[from] Failure),
 }
 
+impl BootstrapError {
+    /// Converts the error for a caller that acts on its code.
+    #[must_use]
+    pub fn into_failure(self) -> Failure {
+        match self {
+            Self::Storage(error) => error.into(),
+            Self::Meta(error) => error.into(),
+            Self::Catalog(failure) => failure,
+        }
+    }
+}
+
 impl Mirror {
     /// Recovers metadata from the objects. That begins a timeline, so from then on nobody who uses the
     /// old metadata can acknowledge a change of definitions. `None` if the mirror is not complete.
@@ -265,12 +312,9 @@ impl Mirror {
     /// # Errors
     /// [`BootstrapError`].
     pub async fn bootstrap(&self) -> Result<Option<Recovered>, BootstrapError> {
-        let Some(before) = self.read().await? else {
+        let Some(before) = self.read_checked().await? else {
             return Ok(None);
         };
-        // Check the format level and the server before anything is changed.
-        FormatLevel::decode(before.keys.get(keys::FORMAT_LEVEL))?;
-        self.check_one_server(before.position.timeline).await?;
         let was_second = second_bucket::promote(&self.store).await?;
         let timeline = self
             .begin_timeline(Timeline::from_keys(&before.keys)?.number)
@@ -278,6 +322,42 @@ impl Mirror {
         let Some(mirrored) = self.read().await? else {
             return Ok(None);
         };
+        let recovering = Box::pin(self.recover(mirrored, timeline, was_second));
+        recovering.await.map(Some)
+    }
+
+    /// Finds what [`Self::bootstrap`] would recover, and writes nothing. No timeline begins, so the
+    /// result must not become the metadata of a server.
+    ///
+    /// # Errors
+    /// [`BootstrapError`].
+    pub async fn rehearse(&self) -> Result<Option<Recovered>, BootstrapError> {
+        let Some(mirrored) = self.read_checked().await? else {
+            return Ok(None);
+        };
+        let was_second = second_bucket::is_second(&self.store).await?;
+        let timeline = Timeline::from_keys(&mirrored.keys)?.number + 1;
+        let recovering = Box::pin(self.recover(mirrored, timeline, was_second));
+        recovering.await.map(Some)
+    }
+
+    /// Reads the mirror, and refuses that of a later release or of several servers.
+    async fn read_checked(&self) -> Result<Option<Mirrored>, BootstrapError> {
+        let Some(mirrored) = self.read().await? else {
+            return Ok(None);
+        };
+        FormatLevel::decode(mirrored.keys.get(keys::FORMAT_LEVEL))?;
+        self.check_one_server(mirrored.position.timeline).await?;
+        Ok(Some(mirrored))
+    }
+
+    /// Makes the metadata of `timeline` in memory. Only reads the store.
+    async fn recover(
+        &self,
+        mirrored: Mirrored,
+        timeline: u64,
+        was_second: bool,
+    ) -> Result<Recovered, BootstrapError> {
         let parent = Timeline::from_keys(&mirrored.keys)?;
         let lost = LostManifests::from_keys(&mirrored.keys)?;
         let found = found::find_some(&self.store, None, self.verifies, lost).await?;
@@ -321,6 +401,12 @@ impl Mirror {
             let groups = topology.groups.iter();
             groups.map(|group| topology.first_epoch(group)).min()
         });
+        let mut archived = BTreeSet::new();
+        for channel in used_channels(&snapshot) {
+            if was_second && second_bucket::had_archive(&self.store, channel).await? {
+                archived.insert(channel);
+            }
+        }
         let mut recovered = Recovered {
             origin: Origin::decode(all.get(keys::ORIGIN))?,
             keys: all.into_iter().collect(),
@@ -332,6 +418,7 @@ impl Mirror {
             undefined,
             dropped,
             was_second,
+            archived,
             verifies: self.verifies,
             timeline,
             parent,
@@ -341,7 +428,7 @@ impl Mirror {
             store: Arc::clone(&self.store),
         };
         Box::pin(recovered.forget_lost_restores()).await?;
-        Ok(Some(recovered))
+        Ok(recovered)
     }
 }
 

@@ -84,6 +84,10 @@ pub struct Outcome {
     pub damaged_entries: Vec<String>,
     /// Where the history begins, if it is known to have begun earlier; [`Timestamp::MAX`] if none is left.
     pub shorter_window: Option<Timestamp>,
+    /// The shards that go back to their newest complete state.
+    superseded: Vec<ShardId>,
+    /// The collections that may lack writes.
+    partial: Vec<CollectionId>,
 }
 
 impl Completeness {
@@ -138,15 +142,38 @@ fn dangling_pointer(shard: ShardId) -> (String, Bytes) {
 }
 
 impl Recovered {
-    /// Decides from which state each shard continues, given what is left of the logs. If a shard's
-    /// newest manifest lacks objects, its newest complete state is written as a new manifest,
-    /// provided that the log has the rest or `accepts_loss` is set. Otherwise the shard keeps the
-    /// damaged manifest, and its collection is refused. Also carries the recovery window over to
-    /// the new timeline.
+    /// Decides from which state each shard continues, as [`Self::judge_shards`] does, and carries
+    /// that out. If a shard's newest manifest lacks objects, its newest complete state is written as
+    /// a new manifest. A collection that is refused keeps its damaged manifests. Also carries the
+    /// recovery window over to the new timeline.
     ///
     /// # Errors
     /// [`BootstrapError`].
     pub async fn open_shards(
+        &self,
+        logs: &BTreeMap<ChannelId, LogRemains>,
+        accepts_loss: bool,
+    ) -> Result<Outcome, BootstrapError> {
+        let mut outcome = Box::pin(self.judge_shards(logs, accepts_loss)).await?;
+        for shard in std::mem::take(&mut outcome.superseded) {
+            let pointer = self.supersede(shard, &self.found.shards[&shard]).await?;
+            outcome.keys.push(pointer);
+        }
+        for collection in std::mem::take(&mut outcome.partial) {
+            outcome.keys.extend(self.skip_field_ids(collection).await?);
+        }
+        self.continue_history(logs).await?;
+        Ok(outcome)
+    }
+
+    /// Says how complete each collection will be, given what is left of the logs, and writes
+    /// nothing. A shard whose newest manifest lacks objects goes back to its newest complete state,
+    /// provided that the log has the rest or `accepts_loss` is set. Otherwise its collection is
+    /// refused.
+    ///
+    /// # Errors
+    /// [`BootstrapError`].
+    pub async fn judge_shards(
         &self,
         logs: &BTreeMap<ChannelId, LogRemains>,
         accepts_loss: bool,
@@ -170,6 +197,14 @@ impl Recovered {
             gaps: logs.values().flat_map(|log| log.gaps.clone()).collect(),
             ..Outcome::default()
         };
+        for channel in &self.archived {
+            let log = &logs[channel];
+            if log.last == Lsn(0) && !log.has_end && log.gaps.is_empty() {
+                outcome.gaps.push(format!(
+                    "the archive of channel {channel} is missing, and may have had writes that were not flushed"
+                ));
+            }
+        }
         let mut damaged_imports = Box::pin(self.damaged_imports(&logs)).await?;
         for collection in catalog.collections() {
             let mut all = Completeness::Complete;
@@ -182,8 +217,8 @@ impl Recovered {
             if !matches!(all, Completeness::Damaged { .. }) {
                 for shard in collection.shard_ids() {
                     let found = self.found.shards.get(&shard);
-                    if let Some(found) = found.filter(|found| found.problem.is_some()) {
-                        outcome.keys.push(self.supersede(shard, found).await?);
+                    if found.is_some_and(|found| found.problem.is_some()) {
+                        outcome.superseded.push(shard);
                     }
                 }
             }
@@ -192,7 +227,7 @@ impl Recovered {
                 .filter(|shard| self.lacks_restored(*shard));
             outcome.keys.extend(restored.map(dangling_pointer));
             if all != Completeness::Complete {
-                outcome.keys.extend(self.skip_field_ids(collection).await?);
+                outcome.partial.push(collection.id);
             }
             // Only the report changes: once the file is back, the replay goes on from these keys.
             if let Some(problem) = damaged_imports.remove(&collection.id) {
@@ -206,7 +241,6 @@ impl Recovered {
         }
         let checked = Box::pin(self.check_history(&mut outcome)).await;
         checked.map_err(holdfast_types::Failure::from)?;
-        self.continue_history(&logs).await?;
         Ok(outcome)
     }
 
@@ -369,16 +403,16 @@ impl Recovered {
     /// and value to store.
     async fn skip_field_ids(
         &self,
-        collection: &CollectionMeta,
+        id: CollectionId,
     ) -> Result<Option<(String, Bytes)>, BootstrapError> {
-        let skipping = self.catalog.update_collection(collection.id, None, |old| {
+        let skipping = self.catalog.update_collection(id, None, |old| {
             Ok(CollectionMeta {
                 next_field_id: FieldId(old.next_field_id.0.saturating_add(FIELD_IDS_SKIPPED)),
                 ..old.clone()
             })
         });
         skipping.await?;
-        let stored = self.meta.get(&keys::collection(collection.id)).await?;
+        let stored = self.meta.get(&keys::collection(id)).await?;
         Ok(stored.map(|stored| (stored.key, stored.value)))
     }
 }

@@ -1,11 +1,13 @@
 //! The log that is built from the archive, and what is said about each collection.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
+use futures::TryStreamExt;
+use holdfast_history::Replay;
 use holdfast_storage::{Mirror, mirror::bootstrap::Completeness};
-use holdfast_wal::Wal;
+use holdfast_types::{CollectionId, Epoch, Lsn, Timestamp};
+use holdfast_wal::{Record, Wal};
 
-use super::*;
 use crate::{
     archiver::{
         append_records,

@@ -11,7 +11,6 @@ use futures::{
     StreamExt, TryStreamExt, future,
     stream::{self, BoxStream},
 };
-use holdfast_history::Change;
 use holdfast_meta::CatalogSnapshot;
 use holdfast_storage::{
     ObjectInfo,
@@ -23,6 +22,8 @@ use holdfast_types::{
     ChannelId, Code, Coded, CollectionId, Epoch, Failure, Lsn, ShardId, Timestamp,
 };
 use holdfast_wal::{EncodedRecord, Record, record::EncryptedRecord};
+
+use crate::Change;
 
 /// Maximum number of empty records that fill a log up to the position that manifests cover.
 const PADDING_MAX: u64 = 10_000_000;
@@ -310,6 +311,3 @@ impl LogContents {
         self.first_needed.get_or_insert(lsn);
     }
 }
-
-#[cfg(test)]
-mod tests;
