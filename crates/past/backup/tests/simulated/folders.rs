@@ -316,9 +316,12 @@ async fn a_damaged_object_is_copied_again_by_the_next_backup() {
     let whole = fs::read(&file).unwrap();
     let mut altered = whole.clone();
     altered[3] ^= 1;
+    fs::write(&file, &altered).unwrap();
+    // The damage is not known yet, and the backup finds it by itself.
+    let (_, copied) = world.make("second", vec![one.clone()]).await;
+    assert_eq!(copied, whole.len() as u64);
+    assert_eq!(fs::read(&file).unwrap(), whole);
     fs::write(&file, altered).unwrap();
-    // The damage is not known yet, so nothing is copied.
-    assert_eq!(world.make("second", vec![one.clone()]).await.1, 0);
     assert_eq!(world.damage("first").await.len(), 1);
     world.tick().await;
     let (_, copied) = world.make("third", vec![one.clone()]).await;
