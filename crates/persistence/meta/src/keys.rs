@@ -36,6 +36,7 @@
 //! | `coordinator/scrubbing`              | how far an unfinished scrub has come               |
 //! | `coordinator/backup-locations`       | where the last backups went                        |
 //! | `coordinator/second-bucket`          | the stamps of the second bucket, and its refusal   |
+//! | `coordinator/backup-due/<cause>`     | what has made the backups before it insufficient   |
 //! | `file-resource/<name>`               | a file of words that analyzers can name            |
 //! | `member/<node>`                      | a process of the cluster, while it is alive        |
 //! | `wal/level/<node>`                   | the highest format level that a log-node knows     |
@@ -132,6 +133,8 @@ pub const BACKUP_LOCATIONS: &str = "coordinator/backup-locations";
 pub const BACKUP_RECORDS: &str = "coordinator/backup/";
 /// Key of the stamps of the second bucket, and of its refusal. The `storage` crate defines the value.
 pub const LINEAGE: &str = "coordinator/second-bucket";
+/// Prefix of the last event of each kind that has made a new backup due.
+pub const BACKUP_DUE: &str = "coordinator/backup-due/";
 /// Key of the id allocator.
 pub const NEXT_ID: &str = "ids/next";
 /// Prefix of the receipts of recent schema changes.

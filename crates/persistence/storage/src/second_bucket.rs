@@ -17,6 +17,7 @@
 //! | `state`       | the metadata that it has, and the history that a change makes    |
 //! | `definitions` | the task that copies definitions                                 |
 //! | `records`     | the task that copies a channel's archive                         |
+//! | `archived`    | which records it has received, to notice a lost archive          |
 //! | `imports`     | the files that records name                                      |
 //! | `keyrings`    | holds encrypted records back until their keys are there          |
 //! | `files`       | the task that copies manifests and files; flush marks and bases  |
@@ -31,6 +32,7 @@
 //! **Invariant:** whatever a server could lose by going back is put after a stamp that shows that loss.
 //! **Invariant:** no other work waits for it, and it holds nothing back in the first store.
 
+mod archived;
 mod claim;
 mod comparison;
 mod definitions;
@@ -76,8 +78,9 @@ use crate::{
     timeline::Timeline,
 };
 
+pub(crate) use archived::had_archive;
 pub use claim::location;
-pub(crate) use claim::promote;
+pub(crate) use claim::{is_second, promote};
 pub use kept::is_kept;
 pub use lineage::start_of_owner;
 pub use progress::{Progress, Status};

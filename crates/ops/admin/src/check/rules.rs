@@ -5,16 +5,13 @@ use std::collections::BTreeSet;
 use holdfast_meta::topology::DEFAULT_GROUP;
 use holdfast_region::{GroupStatus, Role, SiteStatus};
 use holdfast_settings::{Config, Kind};
-use holdfast_types::counted;
+use holdfast_types::{counted, shell::{operand, option}};
 
 use super::{
     Check, Finding, Tier,
     facts::{Facts, Replicated},
 };
-use crate::{
-    shell::{operand, option},
-    status::{NodeStatus, Status},
-};
+use crate::status::{NodeStatus, Status};
 
 pub(crate) const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 /// Maximum age of the last good backup. It lets a daily schedule miss one run.

@@ -3,12 +3,10 @@
 use std::time::Duration;
 
 use holdfast_settings::Kind;
+use holdfast_types::shell::option;
 
 use super::{Assessment, Facts};
-use crate::{
-    shell::option,
-    verdict::{CopyKind, Findings, Recovery},
-};
+use crate::verdict::{CopyKind, Findings, Recovery};
 
 impl Assessment<'_> {
     pub(super) fn bootstrap_from(&mut self, kind: CopyKind, source: String, loss_ms: u64) {

@@ -5,11 +5,11 @@ mod tests;
 
 use holdfast_meta::topology::DEFAULT_GROUP;
 use holdfast_region::{GroupPlan, GroupStatus, Role, SiteStatus};
+use holdfast_types::shell::{operand, option};
 
 use super::Assessment;
 use crate::{
     check::rules::{KEY_REMEDY, why_not_following},
-    shell::{operand, option},
     verdict::{
         CopyKind, Findings, Recovery,
         Safety::{Unknown, Unsafe},
