@@ -7,7 +7,7 @@ use prost::Message;
 use prost_types::FileDescriptorSet;
 use rand::{SeedableRng, rngs::StdRng};
 
-use crate::{History, Kind, Layout, Operation, Record, disasters};
+use crate::{History, Kind, Layout, Operation, Record, Refutation, disasters};
 
 /// Work that servers do by themselves, and the log line that shows it.
 const BACKGROUND_WORK: &[(&str, &str)] = &[
@@ -26,7 +26,7 @@ const BACKGROUND_WORK: &[(&str, &str)] = &[
     ("interrupted commit", "a commit was interrupted"),
 ];
 
-/// The events that show whether a run has reached what only some layouts have.
+/// The events that show whether a run has reached what only some runs have.
 const SUMMARIZED: &[&str] = &[
     "write to a namespace",
     "read of a namespace",
@@ -40,6 +40,8 @@ const SUMMARIZED: &[&str] = &[
     "search_nearest",
     "search_range",
     "search_in_pages",
+    "a verdict is not safe",
+    "altered bytes fail a recovery",
 ];
 
 /// Name prefixes of the calls that change nothing.
@@ -155,6 +157,26 @@ impl Coverage {
         expected
     }
 
+    /// The operations that a plan can draw, and that never succeeded.
+    pub fn missing_steps(&self) -> BTreeSet<&'static str> {
+        let drawn = Operation::all().filter(|it| it.weight > 0);
+        let names = drawn.map(|it| it.name);
+        names.filter(|it| !self.events.contains_key(*it)).collect()
+    }
+
+    /// The mishaps that a [`Refutation`] can draw, and that never happened.
+    pub fn missing_mishaps(&self) -> BTreeSet<String> {
+        let mut mishaps = Refutation::steps();
+        mishaps.retain(|it| !self.events.contains_key(it));
+        mishaps
+    }
+
+    /// The kinds of copies from which no [`Refutation`] has recovered.
+    pub fn missing_recoveries(&self) -> BTreeSet<String> {
+        let events = Refutation::events();
+        events.filter(|it| !self.events.contains_key(it)).collect()
+    }
+
     /// An operation that never succeeded, or one of whose events never happened.
     pub fn missing_operation(&self) -> Option<&'static str> {
         let missing = self.missing_events();
@@ -188,10 +210,13 @@ impl Coverage {
         )
     }
 
-    /// The counts of the events about namespaces and division, or `None` if there were none.
+    /// The counts of the events about namespaces, division and refutations, or `None` if there were
+    /// none.
     pub fn counters(&self) -> Option<String> {
-        let counter = |event: &&str| Some(format!("{event} {}", self.events.get(*event)?));
-        let counters: Vec<String> = SUMMARIZED.iter().filter_map(counter).collect();
+        let counter = |event: String| Some(format!("{event} {}", self.events.get(&event)?));
+        let events = SUMMARIZED.iter().map(|event| (*event).to_owned());
+        let events = events.chain(Refutation::events());
+        let counters: Vec<String> = events.filter_map(counter).collect();
         (!counters.is_empty()).then(|| counters.join(", "))
     }
 

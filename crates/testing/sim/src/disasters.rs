@@ -16,6 +16,7 @@
 //! | `bootstrap`            | new servers from copies, and lost metadata                       |
 //! | `timelines`            | servers and objects of another history: snapshots, successors    |
 //! | `verdicts`             | recovering as `ctl check` says, and following its advice         |
+//! | `refutation`           | runs that try to refute the verdict with pairs of mishaps        |
 //! | `survey`               | the role of each site                                            |
 //! | `regions`              | switchovers, homes, and replacing a site                         |
 //! | `failovers`, `salvage` | the faults of whole sites; what they may lose, and its return    |
@@ -37,6 +38,7 @@ mod moments;
 mod objects;
 mod partners;
 mod past;
+mod refutation;
 mod regions;
 mod repeats;
 mod restores;
@@ -73,6 +75,7 @@ use crate::{
 pub(crate) use history_scenarios::SCENARIOS as HISTORY_SCENARIOS;
 pub(crate) use keys::SCENARIOS as KEY_SCENARIOS;
 pub(crate) use partners::SCENARIOS as PARTNER_SCENARIOS;
+pub use refutation::Refutation;
 pub(crate) use salvage_scenarios::SCENARIOS as SALVAGE_SCENARIOS;
 pub(crate) use scenarios::SCENARIOS;
 pub(crate) use stale_reads::SCENARIOS as READ_SCENARIOS;

@@ -30,6 +30,8 @@ pub enum Invariant {
     Bootstrap,
     /// Only one site acknowledges, and what a failover loses is salvaged or reported.
     Failover,
+    /// The command of a verdict that is `safe` loses no more than the verdict says.
+    Verdict,
     /// Jobs take effect once, and revoked rights stay revoked.
     Once,
     /// After the faults, everything works again.

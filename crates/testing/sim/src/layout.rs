@@ -222,8 +222,7 @@ impl Layout {
             92..94 => Self::of(&[a, Combined]),
             _ => Self::of(&[a, b, c]),
         };
-        layout.settings.draw(rng, CHOICES);
-        layout.cluster_settings.draw(rng, CLUSTER_CHOICES);
+        layout.draw_settings(rng);
         layout.encryption = Encryption::of_seed(seed);
         layout.cores = pick(rng, &[1, 1, 2]);
         layout.second_bucket = rng.random_bool(0.3);
@@ -238,6 +237,11 @@ impl Layout {
             layout = layout.with_division();
         }
         layout
+    }
+
+    pub(crate) fn draw_settings(&mut self, rng: &mut StdRng) {
+        self.settings.draw(rng, CHOICES);
+        self.cluster_settings.draw(rng, CLUSTER_CHOICES);
     }
 
     /// Whether the servers have root keys.
@@ -287,6 +291,6 @@ impl fmt::Display for Layout {
     }
 }
 
-fn pick<T: Copy>(rng: &mut StdRng, choices: &[T]) -> T {
+pub(crate) fn pick<T: Copy>(rng: &mut StdRng, choices: &[T]) -> T {
     *choices.choose(rng).expect("there are choices")
 }

@@ -47,6 +47,7 @@ pub mod sweep;
 mod world;
 
 pub use client::{CallError, Client, DENIED};
+pub use disasters::Refutation;
 pub use history::{History, Invariant, Record, Violation};
 pub use holdfast_proto::milvus::common::ConsistencyLevel;
 pub use holdfast_sim_os::now;

@@ -1,6 +1,7 @@
 //! The command line of the simulator.
 
 use std::{
+    collections::BTreeSet,
     fs,
     path::{Path, PathBuf},
     process::ExitCode,
@@ -9,15 +10,17 @@ use std::{
 
 use clap::Parser;
 use holdfast_sim::{
-    Plan,
+    Kind, Plan, Refutation,
     coverage::Coverage,
     run::{Case, Report, run},
     sweep::{describe_failure, run_child, shrink},
 };
 
-/// A sweep of this many seeds must have seen every expected event.
-const FULL_SWEEP: u64 = 500;
-/// How many extra seeds a full sweep may spend on the rare operations that it has missed.
+/// A sweep of this many seeds must have reached every step that can be drawn.
+const SEEDS_FOR_STEPS: u64 = 100;
+/// A sweep of this many plans must also have seen every expected event.
+const SEEDS_FOR_EVENTS: u64 = 500;
+/// How many extra seeds such a sweep may spend on the rare steps that it has missed.
 const EXTRA_SEEDS: u64 = 50;
 
 /// Runs whole deployments with faults on simulated machines. Exits with 0 if every invariant held.
@@ -39,7 +42,7 @@ struct Flags {
     /// Go on after a seed has failed
     #[arg(long)]
     keep_going: bool,
-    /// Skip seeds unless their layout or their operations have all these words, such as Combined,pause
+    /// Skip seeds unless their layout, operations or mishaps have all these words, such as Combined,pause
     #[arg(
         long,
         value_name = "WORDS",
@@ -47,6 +50,9 @@ struct Flags {
         conflicts_with = "scenario"
     )]
     only: Vec<String>,
+    /// In place of plans, draw pairs of mishaps that try to refute the verdict of `ctl check`
+    #[arg(long, conflicts_with_all = ["scenario", "steps"])]
+    refute: bool,
     /// Run a script in place of the seed's plan
     #[arg(long, value_name = "NAME")]
     scenario: Option<String>,
@@ -67,6 +73,13 @@ struct Flags {
     coverage: Option<PathBuf>,
     #[arg(long, hide = true)]
     child: Option<String>,
+}
+
+impl Flags {
+    /// Whether the seeds run whole plans.
+    fn draws_plans(&self) -> bool {
+        !self.refute && self.scenario.is_none() && self.steps.is_none()
+    }
 }
 
 fn main() -> anyhow::Result<ExitCode> {
@@ -99,24 +112,22 @@ fn sweep(flags: &Flags) -> anyhow::Result<bool> {
     let mut simulated = Duration::ZERO;
     let mut cpu = Duration::ZERO;
     let mut coverage = Coverage::default();
-    let is_drawn = flags.scenario.is_none() && flags.steps.is_none();
-    let is_full = |runs: u64| runs >= FULL_SWEEP && is_drawn && flags.only.is_empty();
     let mut is_time_up = false;
     let mut extra_seeds = 0;
     while failed.is_empty() || flags.keep_going {
-        let seed = if runs < count && !is_time_up {
-            find_seed(next, &flags.only)?
-        } else if is_full(runs)
-            && extra_seeds < EXTRA_SEEDS
-            && let Some(operation) = coverage.missing_operation()
+        let case = if runs < count && !is_time_up {
+            case_of(flags, find_seed(flags, next, &flags.only)?)
+        } else if extra_seeds < EXTRA_SEEDS
+            && let Some(step) = step_to_repeat(flags, &coverage, runs - extra_seeds)
         {
             extra_seeds += 1;
-            println!("an extra seed for {operation}");
-            find_seed(next, &[operation.to_owned()])?
+            println!("an extra seed for {step}");
+            extra_case(flags, next, step)?
         } else {
             break;
         };
-        let (report, has_passed) = run_seed(flags, seed)?;
+        let seed = case.seed;
+        let (report, has_passed) = run_case(flags, &case)?;
         next = seed.wrapping_add(1);
         runs += 1;
         hash = hash.rotate_left(1) ^ report.hash;
@@ -134,27 +145,76 @@ fn sweep(flags: &Flags) -> anyhow::Result<bool> {
     if let Some(counters) = coverage.counters() {
         println!("happened: {counters}");
     }
-    let missing = coverage.missing_events();
-    if runs > 1 && is_drawn {
+    if runs > 1 && flags.draws_plans() {
+        let missing = coverage.missing_events();
         println!("{}\nnever happened: {missing:?}", coverage.summary());
     }
-    let lacks_events = is_full(runs) && !missing.is_empty();
-    let verdict = match (failed.is_empty(), lacks_events) {
-        (false, _) => format!("FAILED {failed:?}"),
-        (true, true) => "FAILED, as expected events never happened".to_owned(),
-        (true, false) => "every invariant held".to_owned(),
+    let unreached = unreached(flags, &coverage, runs - extra_seeds);
+    let verdict = match (failed.is_empty(), unreached.is_empty()) {
+        (true, true) => "every invariant held".to_owned(),
+        (true, false) => format!("FAILED, as these were never reached: {unreached:?}"),
+        (false, true) => format!("FAILED {failed:?}"),
+        (false, false) => format!("FAILED {failed:?}, and never reached {unreached:?}"),
     };
     println!(
         "seeds: {runs}, {:.1} simulated seconds per CPU second",
         simulated.div_duration_f64(cpu)
     );
     println!("{verdict}; hash {hash:016x}");
-    Ok(failed.is_empty() && !lacks_events)
+    Ok(failed.is_empty() && unreached.is_empty())
 }
 
-/// The first seed from `first` on whose plan has all `words`.
-fn find_seed(first: u64, words: &[String]) -> anyhow::Result<u64> {
+/// What a sweep of so many seeds must have reached, and has not.
+fn unreached(flags: &Flags, coverage: &Coverage, seeds: u64) -> BTreeSet<String> {
+    if seeds < SEEDS_FOR_STEPS || !flags.only.is_empty() {
+        return BTreeSet::new();
+    }
+    if flags.refute {
+        return &coverage.missing_mishaps() | &coverage.missing_recoveries();
+    }
+    let missing = if !flags.draws_plans() {
+        BTreeSet::new()
+    } else if seeds < SEEDS_FOR_EVENTS {
+        coverage.missing_steps()
+    } else {
+        coverage.missing_events()
+    };
+    missing.into_iter().map(str::to_owned).collect()
+}
+
+/// A step with which a further seed may reach what a sweep still lacks.
+fn step_to_repeat(flags: &Flags, coverage: &Coverage, seeds: u64) -> Option<String> {
+    let first = unreached(flags, coverage, seeds).pop_first()?;
+    if flags.refute {
+        coverage.missing_mishaps().pop_first()
+    } else if seeds < SEEDS_FOR_EVENTS {
+        Some(first)
+    } else {
+        coverage.missing_operation().map(str::to_owned)
+    }
+}
+
+/// The next seed that has this step. Its other faults are left out, as they may keep the step from
+/// succeeding.
+fn extra_case(flags: &Flags, first: u64, step: String) -> anyhow::Result<Case> {
+    let words = [step];
+    let mut case = case_of(flags, find_seed(flags, first, &words)?);
+    if !flags.refute {
+        let steps = Plan::draw(case.seed).steps.into_iter().enumerate();
+        let kept = steps
+            .filter(|(_, it)| it.operation.kind != Kind::Fault || it.operation.name == words[0]);
+        case.steps = Some(kept.map(|(number, _)| number).collect());
+    }
+    Ok(case)
+}
+
+/// The first seed from `first` on that draws all `words`.
+fn find_seed(flags: &Flags, first: u64, words: &[String]) -> anyhow::Result<u64> {
     let fits = |seed: &u64| {
+        if flags.refute {
+            let description = Refutation::draw(*seed).to_string();
+            return words.iter().all(|word| description.contains(word));
+        }
         let Plan { layout, steps } = Plan::draw(*seed);
         let has = |word: &String| {
             layout.to_string().contains(word)
@@ -163,19 +223,24 @@ fn find_seed(first: u64, words: &[String]) -> anyhow::Result<u64> {
         words.iter().all(has)
     };
     let found = (first..=u64::MAX).take(20_000).find(fits);
-    found.ok_or_else(|| anyhow::anyhow!("no plan has all of {words:?}"))
+    found.ok_or_else(|| anyhow::anyhow!("no seed draws all of {words:?}"))
 }
 
-fn run_seed(flags: &Flags, seed: u64) -> anyhow::Result<(Report, bool)> {
-    // This path stays valid when a build replaces the program during a sweep.
-    let program = Path::new("/proc/self/exe");
-    let case = Case {
+fn case_of(flags: &Flags, seed: u64) -> Case {
+    Case {
         seed,
         scenario: flags.scenario.clone(),
+        refutes: flags.refute,
         steps: flags.steps.clone(),
         verbose: flags.verbose,
-    };
-    let report = run_child(program, &case)?;
+    }
+}
+
+fn run_case(flags: &Flags, case: &Case) -> anyhow::Result<(Report, bool)> {
+    // This path stays valid when a build replaces the program during a sweep.
+    let program = Path::new("/proc/self/exe");
+    let seed = case.seed;
+    let report = run_child(program, case)?;
     let Report {
         layout,
         simulated,
@@ -186,7 +251,7 @@ fn run_seed(flags: &Flags, seed: u64) -> anyhow::Result<(Report, bool)> {
     println!("seed {seed}: {layout}; {simulated:.0?} in {cpu:.1?} of CPU time; hash {hash:016x}");
     let mut has_passed = report.record.violation.is_none();
     if !has_passed {
-        let runs = if flags.verbose || case.scenario.is_some() {
+        let runs = if flags.verbose || case.refutes || case.scenario.is_some() {
             0
         } else {
             flags.shrink
@@ -199,7 +264,7 @@ fn run_seed(flags: &Flags, seed: u64) -> anyhow::Result<(Report, bool)> {
         );
     }
     if flags.twice {
-        let again = run_child(program, &case)?;
+        let again = run_child(program, case)?;
         if again.hash != report.hash {
             has_passed = false;
             println!(

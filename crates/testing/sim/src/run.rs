@@ -12,8 +12,8 @@ use tokio::{
 };
 
 use crate::{
-    Context, Done, Invariant, Kind, Plan, Record, Scenario, Step, World, coverage, disasters,
-    liveness, now, program, rows,
+    Context, Done, Invariant, Kind, Plan, Record, Refutation, Scenario, Step, World, coverage,
+    disasters, liveness, now, program, rows,
 };
 
 /// A run that takes longer in simulated time is stuck.
@@ -26,6 +26,8 @@ pub struct Case {
     pub seed: u64,
     /// A script to run in place of the plan.
     pub scenario: Option<String>,
+    /// Whether the seed draws a [`Refutation`] in place of a plan.
+    pub refutes: bool,
     /// The numbers of the steps to keep, if not all.
     pub steps: Option<Vec<usize>>,
     /// Whether the history and the servers' logs are printed as they happen.
@@ -70,16 +72,26 @@ pub(crate) fn runtime() -> Runtime {
 
 async fn drive(case: &Case, scenario: Option<&Scenario>) -> Report {
     let plan = Plan::draw(case.seed);
-    let large_writes = scenario.map_or(plan.large_writes(), |_| 0);
-    let layout = scenario.map_or(plan.layout, |scenario| (scenario.layout)());
+    let refutation = case.refutes.then(|| Refutation::draw(case.seed));
+    let (layout, large_writes) = match (&refutation, scenario) {
+        (Some(refutation), _) => (refutation.layout.clone(), 0),
+        (None, Some(scenario)) => ((scenario.layout)(), 0),
+        (None, None) => (plan.layout.clone(), plan.large_writes()),
+    };
+    let description = refutation
+        .as_ref()
+        .map_or_else(|| layout.to_string(), Refutation::to_string);
     if case.verbose {
-        eprint!("{layout}\n{}", layout.settings);
+        eprint!("{description}\n{}", layout.settings);
     }
     let large_writes = large_writes + usize::from(layout.division);
     let world = Rc::new(World::new(layout, large_writes));
     world.history.echo.set(case.verbose);
     let context = |label| Context::new(&world, label, case.seed);
     let phases = async {
+        if let Some(refutation) = &refutation {
+            return Box::pin(refutation.run(&context("operator"))).await;
+        }
         start(&context("start")).await.context("at the start")?;
         match scenario {
             Some(scenario) => (scenario.body)(context("script")).await?,
@@ -102,7 +114,7 @@ async fn drive(case: &Case, scenario: Option<&Scenario>) -> Report {
     }
     check_panics(&cx);
     Report {
-        layout: world.layout.to_string(),
+        layout: description,
         record: world.history.take(),
         hash: holdfast_sim_os::trace_hash(),
         simulated: now(),
@@ -110,7 +122,8 @@ async fn drive(case: &Case, scenario: Option<&Scenario>) -> Report {
     }
 }
 
-async fn start(cx: &Context) -> Done {
+/// Starts the sites, and creates the first collection.
+pub(crate) async fn start(cx: &Context) -> Done {
     cx.execute(cx.operator, &["certs", "dev", "--dir", &cx.path("certs")])
         .await
         .text()?;

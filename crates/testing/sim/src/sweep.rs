@@ -140,6 +140,9 @@ pub fn describe_failure(case: &Case, report: &Report, lines_max: usize) -> Optio
     if let Some(scenario) = &case.scenario {
         command += &format!(" --scenario {scenario}");
     }
+    if case.refutes {
+        command += " --refute";
+    }
     if let Some(steps) = &case.steps {
         let steps: Vec<String> = steps.iter().map(usize::to_string).collect();
         command += &format!(" --steps {}", steps.join(","));

@@ -5,16 +5,20 @@ use std::rc::Rc;
 use anyhow::ensure;
 use holdfast_proto::milvus::common::{CrossClusterTopology, MilvusCluster, ReplicateConfiguration};
 
-use super::{PATIENCE, bootstrap::bootstrap, objects::Objects};
+use super::{PATIENCE, RECOVERY_TIME, bootstrap::bootstrap, objects::Objects};
 use crate::{Context, Done, Invariant, Layout, Operation, Site, model::Table, now};
 
 pub(super) const OPERATIONS: &[Operation] = &[
     operation!(Admin, 30, switchover, applies: Layout::has_regions, calls: &["Regions/Run", "Regions/Switchover", "UpdateReplicateConfiguration"]),
     operation!(Admin, 6, move_database, applies: Layout::has_regions, calls: &["Regions/MoveDatabase", "Regions/AddGroup"]),
     operation!(Admin, 8, compare_sites, applies: Layout::has_regions, calls: &["Regions/Verify"]),
-    operation!(Fault, 6, replace_standby, applies: Layout::has_regions, calls: &["Regions/Remove"]),
-    operation!(Fault, 6, rejoin_standby, applies: Layout::has_regions, calls: &["Regions/Rejoin"]),
+    operation!(Fault, 20, replace_standby, applies: may_have_standalone_standby, calls: &["Regions/Remove"]),
+    operation!(Fault, 10, rejoin_standby, applies: may_have_standalone_standby, calls: &["Regions/Rejoin"]),
 ];
+
+fn may_have_standalone_standby(layout: &Layout) -> bool {
+    layout.has_regions() && layout.sites.iter().any(|shape| !shape.is_cluster())
+}
 
 impl Context {
     pub(super) fn site_other_than(&self, index: usize) -> anyhow::Result<Rc<Site>> {
@@ -110,15 +114,20 @@ async fn compare_sites(cx: Context) -> Done {
 
 /// Stops a standalone site that has nothing which the others lack, and keeps clients away from it.
 async fn stop_standby(cx: &Context) -> anyhow::Result<Rc<Site>> {
-    cx.check_sites().await?;
+    // Most faults overlap, so a step that did not wait for the others would hardly ever go on.
+    let is_quiet = async || {
+        cx.check_sites().await?;
+        ensure!(
+            cx.disasters.forks.borrow().is_empty() && cx.is_only_fault_since(now()),
+            "it may have a salvage, or take over"
+        );
+        Ok(())
+    };
+    Box::pin(cx.retry(RECOVERY_TIME, is_quiet)).await?;
     let site = cx.site_other_than(cx.primary())?;
     ensure!(
         !site.shape.is_cluster() && cx.terms().values().all(|(_, home)| *home != site.index),
         "it is a cluster or a home"
-    );
-    ensure!(
-        cx.disasters.forks.borrow().is_empty() && cx.is_only_fault_since(now()),
-        "it may have a salvage, or take over"
     );
     cx.note(site.name);
     site.takes_clients.set(false);

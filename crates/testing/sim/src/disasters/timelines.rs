@@ -7,7 +7,7 @@ use anyhow::ensure;
 use bytes::Bytes;
 
 use super::{
-    RECOVERY_TIME,
+    PATIENCE, RECOVERY_TIME,
     backups::{self, ADD_SCHEDULE},
     bootstrap::Trial,
     objects::Objects,
@@ -20,7 +20,8 @@ use crate::{
 };
 
 pub(super) const OPERATIONS: &[Operation] = &[
-    operation!(Admin, 12, start_from_snapshot, applies: |layout| layout.second_bucket && layout.sites == [Folder]),
+    // Few seeds draw its layout.
+    operation!(Admin, 80, start_from_snapshot, applies: |layout| layout.second_bucket && layout.sites == [Folder]),
     operation!(Admin, 2, start_empty_successor),
 ];
 
@@ -58,16 +59,26 @@ fn contents(store: &Objects, is_wanted: impl Fn(&str) -> bool) -> BTreeMap<Strin
 /// A server starts from an earlier snapshot of its disk. Its second bucket has the only copy of the
 /// later writes, and must stay as it is. Both are copies, so the site itself goes on.
 async fn start_from_snapshot(cx: Context) -> Done {
+    // Most plans have a fault or a backup within any few seconds, so the step waits for their end.
+    let is_calm = async || {
+        ensure!(cx.is_undisturbed_since(now()), "faults go on");
+        Ok(())
+    };
+    cx.retry(PATIENCE, is_calm).await?;
     let site = cx.site(0);
     let client = cx.client()?;
     let began = now();
     let table = cx.private_table(&client).await?;
     // Two servers would go on with the same backup.
-    ensure!(
-        !cx.disasters.has_schedule.get()
-            && !cx.history.running().iter().any(|it| it.contains("backup")),
-        "a backup may be running"
-    );
+    let has_no_backup = async || {
+        ensure!(
+            !cx.history.running().iter().any(|it| it.contains("backup")),
+            "a backup is running"
+        );
+        Ok(())
+    };
+    cx.retry(RECOVERY_TIME, has_no_backup).await?;
+    ensure!(!cx.disasters.has_schedule.get(), "it has a schedule");
     let trial = Trial::new(&cx);
     Objects::Folder(site.nodes[0].data_dir()).copy_to(&Objects::Folder(trial.node.data_dir()))?;
     client.write_keys(&table, &[1]).await?;

@@ -1,34 +1,15 @@
-//! Fixed seeds and all scenarios, each in a child process; the table of calls; and the model.
+//! The runs of the first tier, the table of calls, what a sweep must reach, and the model.
 
 mod model;
+mod runs;
 
-use std::{path::Path, process::ExitCode};
+use std::{collections::BTreeSet, process::ExitCode};
 
 use holdfast_sim::{
-    Kind, Plan, Record, Scenario, Shape,
+    Plan, Record, Refutation,
     coverage::{self, Coverage},
-    run::{Case, Report},
-    sweep::{describe_failure, run_child},
 };
 use libtest_mimic::{Arguments, Failed, Trial};
-
-/// Seeds that draw a server with logins, one with a folder, and one with a bucket.
-const SEEDS: &[u64] = &[102, 110, 114];
-/// A seed that draws three combined nodes.
-const REPEATED_SEEDS: &[u64] = &[101];
-/// The layouts that the fixed seeds do not cover. Each runs with the shortest of its first plans
-/// that have a fault. Plans with division come last, because their steps cost more.
-const LAYOUTS: &[(&str, &[Shape])] = &[
-    ("separate_roles", &[Shape::Separate]),
-    ("two_sites", &[Shape::Folder, Shape::Bucket]),
-    (
-        "three_sites",
-        &[Shape::Bucket, Shape::Folder, Shape::Folder],
-    ),
-    ("two_clusters", &[Shape::Combined, Shape::Combined]),
-    ("cluster_as_primary", &[Shape::Combined, Shape::Folder]),
-    ("cluster_as_standby", &[Shape::Folder, Shape::Combined]),
-];
 
 fn main() -> ExitCode {
     let mut trials = model::trials();
@@ -36,39 +17,24 @@ fn main() -> ExitCode {
         "every_call_is_drawn_or_excused",
         every_call_is_drawn_or_excused,
     ));
-    trials.push(Trial::test("a_missing_event_names_its_operation", || {
-        a_missing_event_names_its_operation();
-        Ok(())
-    }));
-    for &seed in SEEDS {
-        let case = Case {
-            seed,
-            ..Case::default()
-        };
-        trials.push(Trial::test(format!("seed::{seed}"), move || {
-            pass(&case).map(drop)
+    let checks: [(&str, fn()); 3] = [
+        (
+            "a_missing_event_names_its_operation",
+            a_missing_event_names_its_operation,
+        ),
+        ("every_step_is_drawn_often", every_step_is_drawn_often),
+        (
+            "eighty_seeds_draw_every_mishap",
+            eighty_seeds_draw_every_mishap,
+        ),
+    ];
+    for (name, check) in checks {
+        trials.push(Trial::test(name, move || {
+            check();
+            Ok(())
         }));
     }
-    for (name, sites) in LAYOUTS {
-        trials.push(Trial::test(format!("layout::{name}"), || {
-            short_seed_passes(sites)
-        }));
-    }
-    for &seed in REPEATED_SEEDS {
-        trials.push(Trial::test(format!("same_hash_twice::{seed}"), move || {
-            same_hash_twice(seed)
-        }));
-    }
-    for scenario in Scenario::all() {
-        let case = Case {
-            scenario: Some(scenario.name.to_owned()),
-            ..Case::default()
-        };
-        trials.push(Trial::test(
-            format!("scenario::{}", scenario.name),
-            move || pass(&case).map(drop),
-        ));
-    }
+    trials.extend(runs::by_tier().0);
     libtest_mimic::run(&Arguments::from_args(), trials).exit_code()
 }
 
@@ -98,36 +64,25 @@ fn a_missing_event_names_its_operation() {
     }
 }
 
-fn short_seed_passes(sites: &[Shape]) -> Result<(), Failed> {
-    let has_fault = |plan: &Plan| plan.steps.iter().any(|it| it.operation.kind == Kind::Fault);
-    let seed = (0..10_000)
-        .map(|seed| (seed, Plan::draw(seed)))
-        .filter(|(_, plan)| plan.layout.sites == sites && has_fault(plan))
-        .take(8)
-        .min_by_key(|(_, plan)| (plan.layout.division, plan.steps.len()))
-        .map(|(seed, _)| seed);
-    let case = Case {
-        seed: seed.ok_or("no seed draws this layout")?,
-        ..Case::default()
-    };
-    pass(&case).map(drop)
+/// A step may be refused or disturbed, so a sweep reaches it only if several of its plans have it.
+fn every_step_is_drawn_often() {
+    let plans = Vec::from_iter((0..1000).map(Plan::draw));
+    let mut steps = Coverage::default().missing_steps();
+    assert!(steps.contains("start_from_snapshot"));
+    steps.retain(|name| {
+        let has_step = |plan: &&Plan| plan.steps.iter().any(|it| it.operation.name == *name);
+        plans.iter().filter(has_step).count() < 10
+    });
+    assert!(steps.is_empty(), "give these more weight: {steps:?}");
 }
 
-fn same_hash_twice(seed: u64) -> Result<(), Failed> {
-    let case = Case {
-        seed,
-        ..Case::default()
-    };
-    let first = pass(&case)?;
-    let second = pass(&case)?;
-    for (first, second) in first.record.lines.iter().zip(&second.record.lines) {
-        assert_eq!(first, second);
+fn eighty_seeds_draw_every_mishap() {
+    for first in [0, 1001] {
+        let seeds = first..first + 80;
+        let drawn = Vec::from_iter(seeds.map(|seed| Refutation::draw(seed).to_string()));
+        let mut mishaps = Coverage::default().missing_mishaps();
+        assert!(mishaps.contains("lost Archive in the second bucket"));
+        mishaps.retain(|mishap| drawn.iter().all(|it| !it.contains(mishap)));
+        assert_eq!(mishaps, BTreeSet::new());
     }
-    assert_eq!(first.hash, second.hash);
-    Ok(())
-}
-
-fn pass(case: &Case) -> Result<Report, Failed> {
-    let report = run_child(Path::new(env!("CARGO_BIN_EXE_holdfast-sim")), case)?;
-    describe_failure(case, &report, 80).map_or(Ok(report), |failure| Err(failure.into()))
 }

@@ -1,0 +1,221 @@
+//! Destroys the site, recovers as its verdict says, and compares the result with the model.
+
+use std::{collections::BTreeSet, rc::Rc, time::Duration};
+
+use anyhow::{Context as _, anyhow, bail};
+use serde_json::json;
+
+use super::{
+    copies::CopyKind,
+    deployment::{Deployment, Verdict},
+    printed,
+};
+use crate::{
+    Client, Context, Done, Invariant, Node, STANDALONE,
+    disasters::{RECOVERY_TIME, elements, objects::Objects, restores::load_and_read},
+    model::{Item, View},
+    now,
+};
+
+/// The event that says that a recovery from this kind of copy has kept the verdict's promise.
+pub(super) fn event(copy: CopyKind) -> String {
+    format!("a recovery from {copy}")
+}
+
+/// Checks the promise of a verdict that is `safe`.
+pub(super) async fn check(deployment: &Deployment, verdict: &Verdict) -> Done {
+    let cx = &deployment.cx;
+    let promise = &verdict.json["recovery"];
+    let copy = match promise["kind"].as_str() {
+        Some("backup") => CopyKind::Backup,
+        Some("second_bucket") => CopyKind::SecondBucket,
+        Some("site") => CopyKind::Standby,
+        _ => bail!("a safe verdict names no copy: {}", verdict.json),
+    };
+    let loss = promise["loss_seconds"].as_f64();
+    let loss = Duration::from_secs_f64(loss.context("the verdict states no loss")?);
+    let command = promise["command"].as_str().unwrap_or_default();
+    let recovery = Recovery {
+        deployment,
+        cx,
+        copy,
+        view: View::between(verdict.asked.saturating_sub(loss), now()),
+        promise: format!("the verdict was SAFE with {copy} and a loss of {loss:.3?}"),
+    };
+    let may_fail = has_unread_alteration(deployment, copy)?;
+    destroy(deployment, copy)?;
+    match Box::pin(recovery.run(command, may_fail)).await {
+        Ok(()) => cx.count(&event(copy)),
+        // What comes back is compared in any case, and must be right.
+        Err(error) if may_fail => {
+            cx.note(format_args!("{error:#}"));
+            cx.count("altered bytes fail a recovery");
+        }
+        Err(error) => recovery.refute(format_args!("{error:#}")),
+    }
+    Ok(())
+}
+
+/// Whether the copy has bytes that were altered after it was last read, which no check can know.
+fn has_unread_alteration(deployment: &Deployment, copy: CopyKind) -> anyhow::Result<bool> {
+    let objects = deployment.objects(copy)?;
+    let last_read = deployment.last_read.get(&copy);
+    Ok(deployment.alterations.iter().any(|it| {
+        it.copy == copy
+            && last_read.is_none_or(|read| *read < it.at)
+            && objects.get(&it.name).as_ref() == Some(&it.bytes)
+    }))
+}
+
+/// Destroys the site, and all copies but one.
+fn destroy(deployment: &Deployment, survivor: CopyKind) -> Done {
+    let cx = &deployment.cx;
+    cx.note(format_args!("only {survivor} is left"));
+    let lost_sites = if survivor == CopyKind::Standby { 1 } else { 2 };
+    for site in cx.sites().iter().take(lost_sites) {
+        site.kill();
+        Objects::first(site).clear()?;
+        for node in &site.nodes {
+            Objects::Folder(node.data_dir()).clear()?;
+        }
+        site.etcd.iter().for_each(|etcd| etcd.mock.wipe());
+    }
+    for copy in [CopyKind::Backup, CopyKind::SecondBucket] {
+        if copy != survivor && deployment.has(copy) {
+            deployment.objects(copy)?.clear()?;
+        }
+    }
+    Ok(())
+}
+
+struct Recovery<'d> {
+    deployment: &'d Deployment,
+    cx: &'d Context,
+    copy: CopyKind,
+    /// The states that the verdict allows.
+    view: View,
+    promise: String,
+}
+
+impl Recovery<'_> {
+    fn refute(&self, text: impl std::fmt::Display) {
+        let text = format_args!("{}, but {text}", self.promise);
+        self.cx.violation(Invariant::Verdict, text);
+    }
+
+    /// Returns the failures that an operator would see. What is quietly wrong is a violation.
+    async fn run(&self, command: &str, may_fail: bool) -> Done {
+        let node = if self.copy == CopyKind::Standby {
+            Box::pin(self.fail_over(command)).await?
+        } else {
+            Box::pin(self.rebuild(command)).await?
+        };
+        let patience = RECOVERY_TIME / if may_fail { 4 } else { 1 };
+        Box::pin(self.compare(&node, patience)).await
+    }
+
+    async fn run_all(&self, text: &str, values: &[(&str, &str)], server: &Node) -> Done {
+        let commands = printed::parse(text, values);
+        for command in self.cx.require(Invariant::Verdict, commands)? {
+            let done = printed::run(self.cx, &command, server).await;
+            if done.stderr.contains("Usage:") || done.code < 0 {
+                self.refute(format_args!(
+                    "`{text}` is invalid or hangs: {}",
+                    done.stderr
+                ));
+            }
+            done.success().with_context(|| format!("`{text}` fails"))?;
+        }
+        Ok(())
+    }
+
+    async fn fail_over(&self, command: &str) -> anyhow::Result<Rc<Node>> {
+        // Unless the command names the standby site, it goes to the lost one.
+        self.run_all(command, &[], &self.cx.site(0).nodes[0])
+            .await?;
+        // A process can go on reading files that it has mapped, although they are gone.
+        let site = self.cx.site(1);
+        site.kill();
+        self.cx.sleep(100..200).await;
+        site.start();
+        Ok(Rc::clone(&site.nodes[0]))
+    }
+
+    async fn rebuild(&self, command: &str) -> anyhow::Result<Rc<Node>> {
+        let cx = self.cx;
+        let mut settings = cx.settings();
+        settings.extend(&self.deployment.locations());
+        if let Some(second) = &cx.site(0).second_bucket {
+            settings.extend(&second.settings("store.backup_locations.second", &cx.credentials()));
+        }
+        let node = cx.add_node("successor", STANDALONE, settings);
+        let data_dir = node.data_dir();
+        let config = node.config();
+        let values = [("NEW_DIR", &*data_dir.to_string_lossy()), ("FILE", &config)];
+        self.run_all(command, &values, &node).await?;
+        node.start();
+        Ok(node)
+    }
+
+    async fn compare(&self, node: &Rc<Node>, patience: Duration) -> Done {
+        let cx = self.cx;
+        let list = async |route| {
+            let listed = node.rest(route, &json!({})).await?;
+            let names = elements(&listed).iter().filter_map(|it| it.as_str());
+            anyhow::Ok(Vec::from_iter(names.map(str::to_owned)))
+        };
+        let collections = cx.retry(2 * RECOVERY_TIME, async || list("collections/list").await);
+        let collections = collections.await.context("no server comes up")?;
+        let mut found = BTreeSet::from_iter(collections.iter().map(|it| format!("default.{it}")));
+        if cx.layout.logins {
+            found.extend(list("users/list").await?);
+            found.remove("root");
+        }
+        self.compare_names(&found);
+
+        let client = Client::new(cx, node);
+        let mut failure = None;
+        for table in cx.model.all_tables() {
+            if !found.contains(&table.to_string()) {
+                continue;
+            }
+            let read = async || load_and_read(&client, &table.database, &table.name()).await;
+            match Box::pin(cx.retry(patience, read)).await {
+                Ok(rows) => {
+                    if let Err(text) = cx.model.check_rows(&table, &rows, &self.view) {
+                        self.refute(format_args!("the rows differ: {text}"));
+                    }
+                }
+                Err(error) => failure = Some(anyhow!("{table} can't be read: {error:#}")),
+            }
+        }
+        failure.map_or(Ok(()), Err)
+    }
+
+    /// Compares the names of the collections and the users with the model.
+    fn compare_names(&self, found: &BTreeSet<String>) {
+        let model = &self.cx.model;
+        let mut items = model.items(None);
+        items.extend(found.iter().cloned().map(Item::Named));
+        for item in &items {
+            let Item::Named(name) = item else { continue };
+            let exists = found.contains(name);
+            if let Err(text) = model.check(None, item, exists.then_some(1), &self.view) {
+                let what = if exists { "foreign" } else { "missing" };
+                self.refute(format_args!("{name} is {what}: {text}"));
+            }
+        }
+        // A restore is recent, but its rows are not. A backup that lacks them loses old writes.
+        for (table, written) in &self.deployment.restored {
+            if self.copy == CopyKind::Backup
+                && *written < self.view.from
+                && !table.is_retired.get()
+                && !found.contains(&table.to_string())
+            {
+                self.refute(format_args!(
+                    "the restored collection {table} is missing, whose rows are older than that"
+                ));
+            }
+        }
+    }
+}
