@@ -37,7 +37,7 @@ pub struct Refutation {
 }
 
 impl Refutation {
-    /// The attempt of a seed. The first mishap goes through all in turn, so that any 80 consecutive
+    /// The attempt of a seed. The first mishap goes through all in turn, so that any 96 consecutive
     /// seeds have each. The second is random.
     pub fn draw(seed: u64) -> Self {
         let rng = &mut StdRng::seed_from_u64(seed);
@@ -52,6 +52,8 @@ impl Refutation {
         }
         let mut others = lists[rng.random_range(0..lists.len())].clone();
         others.retain(|(copy, _)| copies.contains(copy));
+        others.sort();
+        others.dedup();
         // A trim removes the records by which a server could tell two histories apart.
         let second = if matches!(first, Mishap::SnapshotBeforeWrites(_)) && rng.random_bool(0.5) {
             Mishap::Trim
@@ -154,6 +156,9 @@ fn draw_layout(rng: &mut StdRng, copies: &BTreeSet<CopyKind>, mishaps: [Mishap; 
     settings.set("coordinator.index_rows_min", 8);
     if hits(Class::History) {
         settings.set("recovery.window", "1day");
+    }
+    if hits(Class::Archive) {
+        settings.set("stream_node.unflushed_age_max", "1h");
     }
     if sites.len() > 1 {
         let is_synchronous = !has_snapshot && rng.random_bool(0.3);

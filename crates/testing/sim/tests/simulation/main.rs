@@ -24,8 +24,8 @@ fn main() -> ExitCode {
         ),
         ("every_step_is_drawn_often", every_step_is_drawn_often),
         (
-            "eighty_seeds_draw_every_mishap",
-            eighty_seeds_draw_every_mishap,
+            "a_hundred_seeds_draw_every_mishap",
+            a_hundred_seeds_draw_every_mishap,
         ),
     ];
     for (name, check) in checks {
@@ -76,9 +76,9 @@ fn every_step_is_drawn_often() {
     assert!(steps.is_empty(), "give these more weight: {steps:?}");
 }
 
-fn eighty_seeds_draw_every_mishap() {
+fn a_hundred_seeds_draw_every_mishap() {
     for first in [0, 1001] {
-        let seeds = first..first + 80;
+        let seeds = first..first + 100;
         let drawn = Vec::from_iter(seeds.map(|seed| Refutation::draw(seed).to_string()));
         let mut mishaps = Coverage::default().missing_mishaps();
         assert!(mishaps.contains("lost Archive in the second bucket"));

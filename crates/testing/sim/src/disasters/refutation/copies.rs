@@ -16,7 +16,7 @@ pub(super) enum CopyKind {
 }
 
 /// Objects that serve one purpose, and that a lifecycle rule or a careless command hits together.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Class {
     Archive,
     Catalog,

@@ -16,7 +16,7 @@ use super::{
     printed,
 };
 use crate::{
-    Bucket, Context, Done, Settings,
+    Bucket, Context, Done,
     disasters::{PATIENCE, RECOVERY_TIME, elements, objects::Objects},
     model::{Item, Outcome, Table},
     now,
@@ -75,8 +75,9 @@ impl Deployment {
     /// Starts the sites, and creates the first collections.
     pub(super) async fn start(cx: &Context, copies: &BTreeSet<CopyKind>) -> anyhow::Result<Self> {
         let backup_bucket = Bucket::start(LOCATION, MockS3::new());
+        let table = format!("store.backup_locations.{LOCATION}");
+        let settings = backup_bucket.settings(&table, &cx.credentials());
         for node in cx.nodes() {
-            let settings = location_settings(cx, &backup_bucket);
             node.settings.borrow_mut().extend(&settings);
         }
         crate::run::start(cx).await?;
@@ -134,11 +135,6 @@ impl Deployment {
             }
             CopyKind::Standby => Objects::first(&self.cx.site(1)),
         })
-    }
-
-    /// The settings that say where the backup location and the second bucket are.
-    pub(super) fn locations(&self) -> Settings {
-        location_settings(&self.cx, &self.backup_bucket)
     }
 
     pub(super) async fn start_site(&self, index: usize) -> Done {
@@ -256,7 +252,8 @@ impl Deployment {
     pub(super) async fn flush_rows_and_deletes(&self) -> Done {
         let client = self.cx.client_at(0)?;
         let keys = Vec::from_iter((0..20).map(|_| self.cx.model.serial()));
-        let old = self.cx.pick(self.cx.model.keys(&self.flushed))?;
+        // The highest key is that of a flushed row which still exists.
+        let old = self.cx.pick(self.cx.model.keys(&self.flushed).pop())?;
         client.delete_keys(&self.flushed, &[old]).await?;
         client.write_keys(&self.flushed, &keys).await?;
         client.flush(&self.flushed).await
@@ -339,22 +336,22 @@ impl Deployment {
     }
 
     /// Runs the first remedy that is a command, and gives it time to work. It need not help.
-    pub(super) async fn follow_advice(&mut self, verdict: &Verdict) -> Done {
+    pub(super) async fn follow_advice(&self, verdict: &Verdict) -> Done {
         let cx = &self.cx;
         let name = cx.new_name("advised");
         let config = cx.site(0).nodes[0].config();
         let values = [("NAME", &*name), ("LOCATION", LOCATION), ("FILE", &config)];
         let mut remedies = elements(&verdict.json["concerns"]).iter();
-        let commands = remedies.find_map(|it| printed::parse(it["remedy"].as_str()?, &values).ok());
-        for command in commands.unwrap_or_default() {
-            printed::run(cx, &command, &cx.client_at(0)?.node).await;
+        let command = remedies.find_map(|it| printed::parse(it["remedy"].as_str()?, &values).ok());
+        if let Some(command) = command {
+            printed::run(cx, &command, Some(&cx.client_at(0)?.node)).await;
         }
         cx.sleep(2000..6000).await;
         Ok(())
     }
 
     /// Adds a schedule, or makes a backup by hand. Either has a test restore.
-    pub(super) async fn begin_backups(&mut self, flags: &[&str]) -> Done {
+    pub(super) async fn begin_backups(&self, flags: &[&str]) -> Done {
         if self.cx.chance(0.5) {
             return self.back_up_with(flags).await;
         }
@@ -401,9 +398,4 @@ impl Deployment {
         let backups = names.iter().filter_map(|it| it.strip_suffix("/backup"));
         backups.map(|name| format!("{LOCATION}/{name}")).collect()
     }
-}
-
-fn location_settings(cx: &Context, backup_bucket: &Bucket) -> Settings {
-    let table = format!("store.backup_locations.{LOCATION}");
-    backup_bucket.settings(&table, &cx.credentials())
 }

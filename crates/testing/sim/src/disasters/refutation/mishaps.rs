@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// Something that may leave a copy with less than it seems to have.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Mishap {
     /// One object of a class is deleted, or all of them.
     Loss(CopyKind, Class),
@@ -47,6 +47,13 @@ impl Mishap {
             for copy in CopyKind::ALL {
                 all.extend(copy.classes().iter().map(|it| (copy, mishap(copy, *it))));
             }
+        }
+        // These have the rows, and the second mishap often hides their loss, so they get more attempts.
+        for (copy, class) in [
+            (CopyKind::SecondBucket, Class::Archive),
+            (CopyKind::Standby, Class::Segments),
+        ] {
+            all.extend([(copy, Self::Loss(copy, class)); 4]);
         }
         all
     }
@@ -295,7 +302,7 @@ impl Deployment {
             copy.copy_to(volume)?;
         }
         // What the server has read since, it has forgotten.
-        self.last_read.remove(&CopyKind::Backup);
+        self.last_read.retain(|copy, _| *copy == CopyKind::Standby);
         self.start_site(0).await
     }
 

@@ -1,31 +1,22 @@
 //! The commands that a verdict prints, read as a shell would read them.
 
-use anyhow::{bail, ensure};
+use anyhow::{Context as _, bail, ensure};
 
 use crate::{Context, Node, Output};
 
-/// The arguments of one `holdfast` command.
-pub(super) type Command = Vec<String>;
-
-/// Splits a text into commands and their words, and fills in the words in capitals. Fails for
+/// Returns the arguments of a `holdfast` command, with the words in capitals filled in. Fails for
 /// anything that an operator could not paste into a shell.
-pub(super) fn parse(text: &str, values: &[(&str, &str)]) -> anyhow::Result<Vec<Command>> {
-    let mut commands = Vec::new();
-    for words in split(text)?.split(|word| word == "&&") {
-        let [program, arguments @ ..] = words else {
-            bail!("`{text}` has an empty command");
-        };
-        ensure!(program == "holdfast", "`{text}` is no command");
-        let fill = |word: &String| match values.iter().find(|(name, _)| name == word) {
-            Some((_, value)) => Ok((*value).to_owned()),
-            None if word.chars().all(|c| c.is_ascii_uppercase() || c == '_') => {
-                bail!("nothing is known for {word} in `{text}`")
-            }
-            None => Ok(word.clone()),
-        };
-        commands.push(arguments.iter().map(fill).collect::<Result<_, _>>()?);
-    }
-    Ok(commands)
+pub(super) fn parse(text: &str, values: &[(&str, &str)]) -> anyhow::Result<Vec<String>> {
+    let arguments = text.strip_prefix("holdfast ");
+    let words = split(arguments.with_context(|| format!("`{text}` is no command"))?)?;
+    let fill = |word: String| match values.iter().find(|(name, _)| *name == word) {
+        Some((_, value)) => Ok((*value).to_owned()),
+        None if word.chars().all(|c| c.is_ascii_uppercase() || c == '_') => {
+            bail!("{word} in `{text}` does not fit this deployment")
+        }
+        None => Ok(word),
+    };
+    words.into_iter().map(fill).collect()
 }
 
 /// Splits a text at the spaces outside of single quotes.
@@ -48,10 +39,12 @@ fn split(text: &str) -> anyhow::Result<Vec<String>> {
     Ok(words)
 }
 
-/// Runs a command in the environment of an operator, which names a server and has the login.
-pub(super) async fn run(cx: &Context, command: &Command, server: &Node) -> Output {
+/// Runs a command in the environment of an operator, which has the login and may name a server.
+pub(super) async fn run(cx: &Context, command: &[String], server: Option<&Node>) -> Output {
     let machine = cx.operator;
-    machine.set_env("HOLDFAST_SERVER", &server.address().to_string());
+    // Without a server, a command that names none goes to the operator's machine, and fails.
+    let address = server.map_or((machine.ip(), 19530).into(), Node::address);
+    machine.set_env("HOLDFAST_SERVER", &address.to_string());
     if cx.layout.logins {
         machine.set_env("HOLDFAST_TOKEN_FILE", &cx.token_file());
     }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
-use anyhow::{Context as _, anyhow, bail};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use serde_json::json;
 
 use super::{
@@ -11,7 +11,7 @@ use super::{
     printed,
 };
 use crate::{
-    Client, Context, Done, Invariant, Node, STANDALONE,
+    Client, Context, Done, Invariant, Node, Site,
     disasters::{RECOVERY_TIME, elements, objects::Objects, restores::load_and_read},
     model::{Item, View},
     now,
@@ -77,6 +77,7 @@ fn destroy(deployment: &Deployment, survivor: CopyKind) -> Done {
         Objects::first(site).clear()?;
         for node in &site.nodes {
             Objects::Folder(node.data_dir()).clear()?;
+            node.machine.set_clock(0, 0);
         }
         site.etcd.iter().for_each(|etcd| etcd.mock.wipe());
     }
@@ -105,56 +106,75 @@ impl Recovery<'_> {
 
     /// Returns the failures that an operator would see. What is quietly wrong is a violation.
     async fn run(&self, command: &str, may_fail: bool) -> Done {
-        let node = if self.copy == CopyKind::Standby {
-            Box::pin(self.fail_over(command)).await?
+        let site = self.cx.site(usize::from(self.copy == CopyKind::Standby));
+        if self.copy == CopyKind::Standby {
+            Box::pin(self.fail_over(&site, command)).await?;
         } else {
-            Box::pin(self.rebuild(command)).await?
-        };
+            Box::pin(self.rebuild(&site, command)).await?;
+        }
         let patience = RECOVERY_TIME / if may_fail { 4 } else { 1 };
-        Box::pin(self.compare(&node, patience)).await
+        Box::pin(self.compare(&site.nodes[0], patience)).await
     }
 
-    async fn run_all(&self, text: &str, values: &[(&str, &str)], server: &Node) -> Done {
-        let commands = printed::parse(text, values);
-        for command in self.cx.require(Invariant::Verdict, commands)? {
-            let done = printed::run(self.cx, &command, server).await;
-            if done.stderr.contains("Usage:") || done.code < 0 {
-                self.refute(format_args!(
-                    "`{text}` is invalid or hangs: {}",
-                    done.stderr
-                ));
-            }
-            done.success().with_context(|| format!("`{text}` fails"))?;
+    async fn run_printed(&self, text: &str, values: &[(&str, &str)]) -> Done {
+        let command = printed::parse(text, values).inspect_err(|error| self.refute(error))?;
+        let done = printed::run(self.cx, &command, None).await;
+        if done.stderr.contains("Usage:") || done.code < 0 {
+            self.refute(format_args!(
+                "`{text}` is invalid or hangs: {}",
+                done.stderr
+            ));
         }
+        let complaint = done.stderr.lines().last().unwrap_or_default();
+        ensure!(done.code == 0, "`{text}` fails: {complaint}");
         Ok(())
     }
 
-    async fn fail_over(&self, command: &str) -> anyhow::Result<Rc<Node>> {
-        // Unless the command names the standby site, it goes to the lost one.
-        self.run_all(command, &[], &self.cx.site(0).nodes[0])
-            .await?;
-        // A process can go on reading files that it has mapped, although they are gone.
-        let site = self.cx.site(1);
+    async fn fail_over(&self, site: &Site, command: &str) -> Done {
+        self.run_printed(command, &[]).await?;
+        // A file that is gone from the store can still be read while it is mapped or in the cache.
         site.kill();
         self.cx.sleep(100..200).await;
+        Objects::Folder(site.nodes[0].data_dir().join("cache")).clear()?;
         site.start();
-        Ok(Rc::clone(&site.nodes[0]))
+        Ok(())
     }
 
-    async fn rebuild(&self, command: &str) -> anyhow::Result<Rc<Node>> {
+    /// Rebuilds the site on its emptied machines and with its settings, as the verdict's page says.
+    async fn rebuild(&self, site: &Site, command: &str) -> Done {
         let cx = self.cx;
-        let mut settings = cx.settings();
-        settings.extend(&self.deployment.locations());
-        if let Some(second) = &cx.site(0).second_bucket {
-            settings.extend(&second.settings("store.backup_locations.second", &cx.credentials()));
+        // Such a command uses the second bucket as the store.
+        if let Some(second) = &site.second_bucket
+            && command.contains("--assume-dead")
+        {
+            for node in &site.nodes {
+                let mut settings = node.settings.borrow_mut();
+                settings.extend(&second.settings("store.s3", &cx.credentials()));
+                settings.remove("second_bucket.location");
+            }
         }
-        let node = cx.add_node("successor", STANDALONE, settings);
-        let data_dir = node.data_dir();
+        let node = &site.nodes[0];
         let config = node.config();
-        let values = [("NEW_DIR", &*data_dir.to_string_lossy()), ("FILE", &config)];
-        self.run_all(command, &values, &node).await?;
-        node.start();
-        Ok(node)
+        if !site.shape.is_cluster() {
+            let data_dir = node.data_dir();
+            let values = [("FILE", &*config), ("NEW_DIR", &data_dir.to_string_lossy())];
+            self.run_printed(command, &values).await?;
+            site.start();
+        } else if command.contains("NEW_CLUSTER") {
+            self.deployment.start_site(site.index).await?;
+            let address = node.address().to_string();
+            self.run_printed(command, &[("NEW_CLUSTER", &address)])
+                .await?;
+        } else {
+            // The command waits for the log-nodes, which must not meet an empty etcd.
+            let starting = async {
+                cx.sleep(5000..6000).await;
+                site.start();
+            };
+            let values = [("FILE", &*config)];
+            tokio::join!(self.run_printed(command, &values), starting).0?;
+        }
+        Ok(())
     }
 
     async fn compare(&self, node: &Rc<Node>, patience: Duration) -> Done {
