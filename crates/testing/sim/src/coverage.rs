@@ -42,6 +42,7 @@ const SUMMARIZED: &[&str] = &[
     "search_in_pages",
     "a verdict is not safe",
     "altered bytes fail a recovery",
+    "a verdict says when it read an altered class",
 ];
 
 /// Name prefixes of the calls that change nothing.

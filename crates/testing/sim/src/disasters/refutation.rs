@@ -47,7 +47,7 @@ impl Refutation {
 
         let mut copies = BTreeSet::from([copy]);
         // The verdict names only the best copy, which would hide what happens to the others.
-        if rng.random_bool(0.2) {
+        if rng.random_bool(0.15) {
             copies.insert(pick(rng, &CopyKind::ALL));
         }
         let mut others = lists[rng.random_range(0..lists.len())].clone();
@@ -84,13 +84,16 @@ impl Refutation {
         let mut deployment = Box::pin(Deployment::start(cx, &self.copies)).await?;
         let _incident = cx.begin_incident().await?;
         Box::pin(deployment.protect()).await?;
-        for mishap in self.mishaps {
+        for (number, mishap) in self.mishaps.into_iter().enumerate() {
             cx.note(format_args!("mishap: {mishap}"));
             let has_happened = Box::pin(mishap.happen(&mut deployment)).await;
             if has_happened.with_context(|| mishap.to_string())? {
                 cx.count(&mishap.to_string());
             }
-            Box::pin(deployment.work()).await?;
+            // Later writes may reveal a mishap, so at times none follow the last one.
+            if number == 0 || cx.chance(0.7) {
+                Box::pin(deployment.work()).await?;
+            }
         }
         if deployment.bring_all_back() {
             cx.sleep(3000..12_000).await;

@@ -9,10 +9,10 @@ use holdfast_sim::{
 };
 use libtest_mimic::{Failed, Trial};
 
-/// Seeds that draw a server with logins, one with a folder, and one with a bucket.
-const SEEDS: &[u64] = &[102, 110, 114];
-/// A seed that draws three combined nodes.
-const REPEATED_SEEDS: &[u64] = &[101];
+/// Seeds that draw a server with logins, and one with a folder.
+const SEEDS: &[u64] = &[102, 110];
+/// Seeds that draw three combined nodes, and a server with a bucket.
+const REPEATED_SEEDS: &[u64] = &[101, 114];
 /// The layouts that the fixed seeds do not cover. Each runs with the shortest of its first plans
 /// that have a fault. Plans with division come last, because their steps cost more.
 const LAYOUTS: &[(&str, &[Shape])] = &[

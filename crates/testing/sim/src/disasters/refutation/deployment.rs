@@ -54,6 +54,7 @@ pub(super) struct Deployment {
 /// An object whose bytes a mishap has changed.
 pub(super) struct Alteration {
     pub(super) copy: CopyKind,
+    pub(super) class: Class,
     pub(super) name: String,
     pub(super) bytes: Bytes,
     pub(super) at: Duration,

@@ -101,10 +101,14 @@ impl Mishap {
         match self {
             Self::Loss(copy, class) | Self::Damage(copy, class) => {
                 let names = Box::pin(deployment.choose_objects(copy, class)).await?;
+                let is_lost = self == Self::Loss(copy, class);
                 for name in &names {
-                    deployment.hit(copy, name, self == Self::Loss(copy, class))?;
+                    deployment.hit(copy, name, is_lost)?;
                 }
-                Box::pin(deployment.maybe_read(copy)).await?;
+                // A check can find a loss by itself, but altered bytes only if they are read.
+                if deployment.cx.chance(if is_lost { 0.3 } else { 0.6 }) {
+                    Box::pin(deployment.read(copy)).await?;
+                }
                 return Ok(!names.is_empty());
             }
             Self::SnapshotBeforeWrites(copy) => Box::pin(deployment.abandon_rows(copy)).await?,
@@ -171,6 +175,7 @@ impl Deployment {
     /// Deletes an object. Or flips one of its bits, or cuts it short.
     fn hit(&mut self, copy: CopyKind, name: &str, is_lost: bool) -> Done {
         let objects = self.objects(copy)?;
+        let class = copy.class_of(&objects, name);
         let mut bytes = objects.get(name).unwrap_or_default().to_vec();
         let at = self.cx.range(0..bytes.len().max(1));
         match bytes.get_mut(at) {
@@ -187,6 +192,7 @@ impl Deployment {
         }
         self.alterations.extend(bytes.map(|bytes| Alteration {
             copy,
+            class,
             name: name.to_owned(),
             bytes,
             at: now(),
@@ -194,9 +200,9 @@ impl Deployment {
         Ok(())
     }
 
-    /// The operator may have the copy read, and ignore the result: the verdict must not.
-    async fn maybe_read(&mut self, copy: CopyKind) -> Done {
-        if self.is_away(copy) || self.cx.chance(0.4) {
+    /// The operator has the copy read, and ignores the result. The verdict must not.
+    async fn read(&mut self, copy: CopyKind) -> Done {
+        if self.is_away(copy) {
             return Ok(());
         }
         let began = now();

@@ -6,7 +6,7 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use serde_json::json;
 
 use super::{
-    copies::CopyKind,
+    copies::{Class, CopyKind},
     deployment::{Deployment, Verdict},
     printed,
 };
@@ -40,9 +40,10 @@ pub(super) async fn check(deployment: &Deployment, verdict: &Verdict) -> Done {
         cx,
         copy,
         view: View::between(verdict.asked.saturating_sub(loss), now()),
+        loses_no_record: promise["loss_records"] == 0,
         promise: format!("the verdict was SAFE with {copy} and a loss of {loss:.3?}"),
     };
-    let may_fail = has_unread_alteration(deployment, copy)?;
+    let may_fail = has_unread_alteration(deployment, verdict, copy)?;
     destroy(deployment, copy)?;
     match Box::pin(recovery.run(command, may_fail)).await {
         Ok(()) => cx.count(&event(copy)),
@@ -56,15 +57,47 @@ pub(super) async fn check(deployment: &Deployment, verdict: &Verdict) -> Done {
     Ok(())
 }
 
-/// Whether the copy has bytes that were altered after it was last read, which no check can know.
-fn has_unread_alteration(deployment: &Deployment, copy: CopyKind) -> anyhow::Result<bool> {
+/// Whether the copy has bytes that were altered after they were last read, which no check can know.
+/// A read counts if the operator has asked for it, or if the verdict claims it.
+fn has_unread_alteration(
+    deployment: &Deployment,
+    verdict: &Verdict,
+    copy: CopyKind,
+) -> anyhow::Result<bool> {
     let objects = deployment.objects(copy)?;
-    let last_read = deployment.last_read.get(&copy);
+    let asked_for = deployment.last_read.get(&copy).copied();
     Ok(deployment.alterations.iter().any(|it| {
         it.copy == copy
-            && last_read.is_none_or(|read| *read < it.at)
+            && asked_for.max(claimed_read(&deployment.cx, verdict, it.class)) < Some(it.at)
             && objects.get(&it.name).as_ref() == Some(&it.bytes)
     }))
+}
+
+/// The earliest time at which the verdict's `verified` may mean that a class of objects was read.
+fn claimed_read(cx: &Context, verdict: &Verdict, class: Class) -> Option<Duration> {
+    let text = verdict.json["recovery"]["verified"].as_str()?;
+    let (what, when) = text.split(';').next()?.rsplit_once(", ")?;
+    let word = match class {
+        Class::Archive => Some("records"),
+        Class::Catalog => Some("catalog"),
+        Class::History => Some("history"),
+        Class::Manifests => Some("manifests"),
+        _ => None,
+    };
+    if !what.starts_with("all ") && !word.is_some_and(|word| what.contains(word)) {
+        return None;
+    }
+    let age = match when.strip_suffix(" ago") {
+        Some(age) => humantime::parse_duration(age).ok()?,
+        None if cx.disasters.past.had_wrong_clock.get() => return None,
+        None => {
+            let time = humantime::parse_rfc3339(when.rsplit(' ').next()?).ok()?;
+            time.elapsed().ok()?
+        }
+    };
+    cx.count("a verdict says when it read an altered class");
+    // An age is rounded down to seconds, and the read itself takes a while.
+    verdict.asked.checked_sub(age + Duration::from_secs(2))
 }
 
 /// Destroys the site, and all copies but one.
@@ -95,6 +128,8 @@ struct Recovery<'d> {
     copy: CopyKind,
     /// The states that the verdict allows.
     view: View,
+    /// Whether the verdict says that the copy has every record, whatever its age is.
+    loses_no_record: bool,
     promise: String,
 }
 
@@ -194,6 +229,10 @@ impl Recovery<'_> {
         self.compare_names(&found);
 
         let client = Client::new(cx, node);
+        let mut view = self.view.clone();
+        if self.loses_no_record {
+            view.from = view.to;
+        }
         let mut failure = None;
         for table in cx.model.all_tables() {
             if !found.contains(&table.to_string()) {
@@ -202,7 +241,7 @@ impl Recovery<'_> {
             let read = async || load_and_read(&client, &table.database, &table.name()).await;
             match Box::pin(cx.retry(patience, read)).await {
                 Ok(rows) => {
-                    if let Err(text) = cx.model.check_rows(&table, &rows, &self.view) {
+                    if let Err(text) = cx.model.check_rows(&table, &rows, &view) {
                         self.refute(format_args!("the rows differ: {text}"));
                     }
                 }
