@@ -82,7 +82,10 @@ release_part() {
             step secure-cluster cluster --secure -k "not on_real_embeddings"
             step cluster-recall cluster -k on_real_embeddings
             ;;
-        simulation) step simulation "$bin/holdfast-sim" --minutes "${HOLDFAST_SWEEP_MINUTES:-60}" ;;
+        simulation)
+            step simulation "$bin/holdfast-sim" --minutes "${HOLDFAST_SWEEP_MINUTES:-60}"
+            step refutation "$bin/holdfast-sim" --refute --seeds 1000
+            ;;
         moments) HOLDFAST_MOMENTS=500 step moments scripts/dev-cargo test -p holdfast-testkit any_moment ;;
         log)
             quorum_log
