@@ -21,7 +21,7 @@ use crate::{
 
 pub(super) const OPERATIONS: &[Operation] = &[
     // Few seeds draw its layout.
-    operation!(Admin, 80, start_from_snapshot, applies: |layout| layout.second_bucket && layout.sites == [Folder]),
+    operation!(Admin, 80, start_from_snapshot, applies: |layout| layout.second_bucket && layout.sites == [Folder], calls: &["Cluster/RenewSecondBucket"]),
     operation!(Admin, 2, start_empty_successor),
 ];
 
@@ -57,7 +57,8 @@ fn contents(store: &Objects, is_wanted: impl Fn(&str) -> bool) -> BTreeMap<Strin
 }
 
 /// A server starts from an earlier snapshot of its disk. Its second bucket has the only copy of the
-/// later writes, and must stay as it is. Both are copies, so the site itself goes on.
+/// later writes, and must stay as it is until a renewal moves it aside. Both are copies, so the site
+/// itself goes on.
 async fn start_from_snapshot(cx: Context) -> Done {
     // Most plans have a fault or a backup within any few seconds, so the step waits for their end.
     let is_calm = async || {
@@ -102,6 +103,17 @@ async fn start_from_snapshot(cx: Context) -> Done {
         cx.violation(
             Invariant::Copies,
             "a server that went back to a snapshot has changed its second bucket",
+        );
+    }
+
+    let renew = ["store", "renew-second-bucket", "--json"];
+    let renewed = cx.command(&trial.node, &renew).await.json();
+    let renewed = cx.require(Invariant::Copies, renewed)?;
+    let kept = Objects::Folder(renewed["kept"].as_str().unwrap_or_default().into());
+    if let Some((name, _)) = before.iter().find(|(name, it)| kept.get(name) != **it) {
+        cx.violation(
+            Invariant::Copies,
+            format_args!("the renewal of a second bucket has not kept {name}"),
         );
     }
     Ok(())
