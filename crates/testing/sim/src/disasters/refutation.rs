@@ -37,8 +37,8 @@ pub struct Refutation {
 }
 
 impl Refutation {
-    /// The attempt of a seed. The first mishap goes through all in turn, so that any 96 consecutive
-    /// seeds have each. The second is random.
+    /// The attempt of a seed. One mishap goes through all in turn, so that any 96 consecutive
+    /// seeds have each. The other is random.
     pub fn draw(seed: u64) -> Self {
         let rng = &mut StdRng::seed_from_u64(seed);
         let lists = [Mishap::to_objects(), Mishap::to_history()];
@@ -60,9 +60,14 @@ impl Refutation {
         } else {
             pick(rng, &others).1
         };
-        let mishaps = [first, second];
+        let mut mishaps = [first, second];
+        let layout = draw_layout(rng, &copies, mishaps);
+        // A restart or a flush often makes up for lost objects, so their turn usually comes last.
+        if first.class().is_some() && rng.random_bool(0.7) {
+            mishaps.reverse();
+        }
         Self {
-            layout: draw_layout(rng, &copies, mishaps),
+            layout,
             copies,
             mishaps,
         }

@@ -19,7 +19,7 @@ pub(super) const OPERATIONS: &[Operation] = &[
     operation!(Fault, 6, restart),
     operation!(Fault, 10, pause),
     operation!(Fault, 15, isolate_node, applies: Layout::has_cluster),
-    operation!(Fault, 40, cut_off_from_log, applies: |layout| layout.sites[0] == Shape::Separate),
+    operation!(Fault, 150, cut_off_from_log, applies: |layout| layout.sites[0] == Shape::Separate),
     operation!(Fault, 15, cut_some_links, applies: has_links),
     operation!(Fault, 20, wrong_firewall, applies: Layout::has_cluster),
     operation!(Fault, 12, cut_sites, applies: Layout::has_regions),

@@ -26,7 +26,7 @@ const LAYOUTS: &[(&str, &[Shape])] = &[
     ("cluster_as_primary", &[Shape::Combined, Shape::Folder]),
     ("cluster_as_standby", &[Shape::Folder, Shape::Combined]),
 ];
-/// With this many seeds, each mishap comes first in an attempt to refute the verdict.
+/// With this many seeds, each mishap is in an attempt to refute the verdict.
 const REFUTATIONS: u64 = 96;
 
 /// The runs of the first tier: some of each kind. The second tier has all others.

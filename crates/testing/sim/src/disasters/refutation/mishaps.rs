@@ -48,7 +48,7 @@ impl Mishap {
                 all.extend(copy.classes().iter().map(|it| (copy, mishap(copy, *it))));
             }
         }
-        // These have the rows, and the second mishap often hides their loss, so they get more attempts.
+        // These have the rows, and the other mishap often hides their loss, so they get more attempts.
         for (copy, class) in [
             (CopyKind::SecondBucket, Class::Archive),
             (CopyKind::Standby, Class::Segments),
@@ -106,7 +106,8 @@ impl Mishap {
                     deployment.hit(copy, name, is_lost)?;
                 }
                 // A check can find a loss by itself, but altered bytes only if they are read.
-                if deployment.cx.chance(if is_lost { 0.3 } else { 0.6 }) {
+                // What a standby site has found must also reach the primary.
+                if (!is_lost || copy == CopyKind::Standby) && deployment.cx.chance(0.5) {
                     Box::pin(deployment.read(copy)).await?;
                 }
                 return Ok(!names.is_empty());
