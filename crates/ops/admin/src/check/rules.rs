@@ -5,7 +5,10 @@ use std::collections::BTreeSet;
 use holdfast_meta::topology::DEFAULT_GROUP;
 use holdfast_region::{GroupStatus, Role, SiteStatus};
 use holdfast_settings::{Config, Kind};
-use holdfast_types::{counted, shell::{operand, option}};
+use holdfast_types::{
+    counted,
+    shell::{operand, option},
+};
 
 use super::{
     Check, Finding, Tier,

@@ -4,7 +4,11 @@ use std::time::Duration;
 
 use holdfast_node_api::coordinator::{ComparedPlan, InspectedBackup};
 use holdfast_region::Role;
-use holdfast_types::{counted, shell::{operand, option}};
+use holdfast_storage::second_bucket::RENEW_COMMAND;
+use holdfast_types::{
+    counted,
+    shell::{operand, option},
+};
 use humantime_serde::re::humantime::format_duration;
 
 use super::{Assessment, Facts, UNKNOWN_AGE};
@@ -22,8 +26,6 @@ use crate::{
 /// Safety margin for the second bucket's lag: it learns of a write only some time after the
 /// acknowledgement.
 const SECOND_BUCKET_MARGIN_MS: u64 = 1_000;
-/// The command that ends the refusal of a second bucket. Its problem names it.
-const RENEW_COMMAND: &str = "holdfast store renew-second-bucket";
 
 impl Assessment<'_> {
     pub(super) fn check_second_bucket(&mut self) {
