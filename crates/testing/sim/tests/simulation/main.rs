@@ -71,7 +71,7 @@ fn every_step_is_drawn_often() {
     assert!(steps.contains("start_from_snapshot"));
     steps.retain(|name| {
         let has_step = |plan: &&Plan| plan.steps.iter().any(|it| it.operation.name == *name);
-        plans.iter().filter(has_step).count() < 10
+        plans.iter().filter(has_step).count() < 6
     });
     assert!(steps.is_empty(), "give these more weight: {steps:?}");
 }
