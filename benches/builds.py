@@ -37,6 +37,8 @@ INSERT_ROWS, QUERIES, BATCH = 1_000, 300, 100
 CSV_ROWS, EMBEDDED_ROWS = 50_000, 100
 #: Each round of searches is short, so there are this many for each load.
 SEARCH_ROUNDS = 5
+#: A fixed effort. Without it, each server chooses its own from a random sample, and the builds do unequal work.
+SEARCH_PARAMS = {"params": {"ef": 64}}
 IDLE_SECONDS, IDLE_CORES_MAX = 6, 0.03
 
 
@@ -81,7 +83,8 @@ class Build:
     def search(self, queries: Vectors, per_call: int, condition: str = "") -> None:
         """Searches for each query, with this many in a call."""
         for start in range(0, len(queries), per_call):
-            self.client.search("rows", queries[start : start + per_call], filter=condition, limit=10)
+            batch = queries[start : start + per_call]
+            self.client.search("rows", batch, filter=condition, limit=10, search_params=SEARCH_PARAMS)
 
     def import_file(self, file: Path, *flags: str) -> None:
         """Imports a file with the build's own command."""

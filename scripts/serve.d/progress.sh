@@ -32,7 +32,12 @@ show_progress() {
             percent=$((100 * finished / total))
             if ((percent >= shown + 2 && percent < 100)); then
                 shown=$percent
-                printf '%3d %% built, %s left\n' "$percent" "$(time_left $((SECONDS - began)) "$compiled" $((total - finished)))"
+                printf '%3d %% built' "$percent"
+                # At first, too much of the time has gone into packages that are not finished yet.
+                if ((20 * compiled >= total)); then
+                    printf ', %s left' "$(time_left $((SECONDS - began)) "$compiled" $((total - finished)))"
+                fi
+                echo
             fi
         fi
         pending[$name]=

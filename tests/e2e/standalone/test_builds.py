@@ -79,6 +79,14 @@ def test_progress_counts_each_package_once_by_its_cost_and_continues_an_earlier_
     assert percents == [100 * sum(costs[:count]) // sum(costs) for count in (2, 3)]
 
 
+def test_a_small_first_package_gives_no_time_left(tmp_path):
+    earlier = compiled("path+file:///clone/crates/roles/proxy#holdfast-proxy@0.5.0", fresh=True)
+    messages = [earlier, compiled("registry+https://example.com/index#unlisted@1.0.0")]
+    done = serve(tmp_path, packages=["holdfast-proxy", "unlisted", "holdfast"], messages=messages)
+    assert re.search(r"^ *\d+ % built$", done.stderr, re.MULTILINE)
+    assert "left" not in done.stderr
+
+
 @pytest.mark.parametrize(("seconds", "left"), [(10, "about a minute"), (120, "about 18 minutes")])
 def test_the_time_left_follows_the_speed_of_the_machine(seconds, left):
     command = f"source scripts/serve.d/progress.sh && time_left {seconds} 100 880"
