@@ -25,7 +25,7 @@ from pathlib import Path
 
 import numpy as np
 import numpy.typing as npt
-from pymilvus import MilvusClient
+from pymilvus import DataType, MilvusClient
 
 sys.path += [str(Path(__file__).resolve().parents[1] / folder) for folder in ("tests/e2e/support", "benches/ann")]
 
@@ -37,7 +37,9 @@ INSERT_ROWS, QUERIES, BATCH = 1_000, 300, 100
 CSV_ROWS, EMBEDDED_ROWS = 50_000, 100
 #: Each round of searches is short, so there are this many for each load.
 SEARCH_ROUNDS = 5
-#: A fixed effort. Without it, each server chooses its own from a random sample, and the builds do unequal work.
+#: A fixed layout and a fixed effort, so that the builds do equal work. Otherwise a server changes the layout when it has
+#: been idle for a while, and chooses the effort from a random sample.
+INDEX_PARAMS = {"layout": "compact"}
 SEARCH_PARAMS = {"params": {"ef": 64}}
 IDLE_SECONDS, IDLE_CORES_MAX = 6, 0.03
 
@@ -63,6 +65,15 @@ class Build:
         """CPU time of the server, and of all commands that have ended."""
         commands = resource.getrusage(resource.RUSAGE_CHILDREN)
         return self.server.cpu_seconds() + commands.ru_utime + commands.ru_stime
+
+    def create(self, dimension: int) -> None:
+        """Creates and loads the collection."""
+        schema = self.client.create_schema(enable_dynamic_field=True)
+        schema.add_field("id", DataType.INT64, is_primary=True)
+        schema.add_field("vector", DataType.FLOAT_VECTOR, dim=dimension)
+        indexes = self.client.prepare_index_params()
+        indexes.add_index("vector", "AUTOINDEX", metric_type="COSINE", params=INDEX_PARAMS)
+        self.client.create_collection("rows", schema=schema, index_params=indexes)
 
     def load(self, rows: Vectors) -> None:
         """Inserts the rows, each with a dynamic field, and waits for their indexes and merges."""
@@ -108,7 +119,7 @@ def run_round(builds: list[Build], rows: Vectors, queries: Vectors, folder: Path
     """Runs each case with each build, and drops what it has stored."""
     partial = functools.partial
     for build in builds:
-        build.client.create_collection("rows", dimension=rows.shape[1])
+        build.create(rows.shape[1])
         build.measure(f"inserting and indexing {len(rows):,} rows", partial(build.load, rows))
         # Warms up the caches, and what the server derives on first use.
         build.search(queries, 1, "tag == 3")
