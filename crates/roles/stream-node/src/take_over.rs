@@ -3,12 +3,17 @@
 //! The claim decides who may change what the owner keeps in the metadata store; the log's epoch
 //! decides who may append. Both fence the previous owner, whether it still runs or not.
 
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::{
+    hash::{BuildHasher, RandomState},
+    pin::pin,
+    sync::Arc,
+    time::Duration,
+};
 
 use futures::{Stream, StreamExt, TryStreamExt, future, stream};
 use holdfast_meta::EpochClaim;
 use holdfast_storage::second_bucket::start_of_owner;
-use holdfast_types::{ChannelId, Code, Coded, Failure, Lsn};
+use holdfast_types::{ChannelId, Code, Coded, Failure, Lsn, Timestamp};
 use holdfast_wal::{WalEntry, WalError};
 use tokio::task::JoinHandle;
 
@@ -19,6 +24,7 @@ use crate::{
     claim::Claim,
     metrics,
     node::Node,
+    sent::{Start, note_start},
     watermark::Watermark,
 };
 
@@ -137,9 +143,17 @@ async fn open(
     // reads that earlier owners have answered, and of earlier terms. Otherwise a write could appear
     // in the past of a read.
     state.observe(replay_after.ts);
+    let topology = node.components.catalog.snapshot().topology().cloned();
+    if let Some(topology) = &topology {
+        let ts = state.last_ts();
+        note_start(claim, topology, Start { after: last, ts }).await?;
+    }
     let floor = watermark.ceiling().max(role.since);
     if role.is_home {
         state.observe(floor);
+        if topology.is_some() {
+            skip_random_timestamps(node);
+        }
     } else {
         // The primary's records may still arrive with timestamps below `floor`.
         node.hlc.observe(floor);
@@ -166,6 +180,17 @@ async fn open(
         applier,
         records,
     })
+}
+
+/// Advances the node's timestamps by a random part of a millisecond.
+///
+/// Sites compare their logs by the hash of one record, and some records have little more than a
+/// timestamp. While the clock is behind the stored timestamps, two starts from one snapshot of a disk
+/// would give the same timestamps, so that their different histories could end in the same record.
+fn skip_random_timestamps(node: &Node) {
+    let count = RandomState::new().hash_one(()) % (Timestamp::from_unix_ms(1).0 / 2);
+    let last = node.hlc.last();
+    node.hlc.observe(Timestamp(last.0.saturating_add(count)));
 }
 
 /// Applies the rest of the log up to `last` to a standby's state. `None` if the state can't be
