@@ -134,6 +134,7 @@ impl RestoreService {
         progress.enter("reading the state");
         let (past, _) = self.collection_at(&name, at).await?;
         let then = past.only()?;
+        self.check_stays_encrypted(&past.state, then, database)?;
         let filter = self.parts.store.keys().decrypt_text(filter).await?;
         let mut filter = parse(&filter, &then.meta.schema, &then.meta.zone())?;
         if then.meta.missing_keys_differ() {

@@ -69,11 +69,21 @@ impl RestoreService {
                 }
             }
         }
+        let mut databases = vec![Arc::clone(&database)];
         let mut collections = Vec::new();
         let mut pins = Vec::new();
         // Replay the collections one by one, because the archive is not kept between two drops.
         for Dropped { mut meta, ts } in dropped {
-            meta.database = database.id;
+            // The rows of an earlier, encrypted database of this name must not pass for plain ones.
+            if database.is_encrypted() || past.snapshot.keyrings().of(meta.database).is_none() {
+                meta.database = database.id;
+            } else if databases.iter().all(|it| it.id != meta.database) {
+                let earlier = DatabaseMeta {
+                    id: meta.database,
+                    ..DatabaseMeta::clone(&database)
+                };
+                databases.push(Arc::new(earlier));
+            }
             let target = Target {
                 meta: Arc::new(meta),
                 at: last_write(ts).min(past.now),
@@ -92,7 +102,7 @@ impl RestoreService {
                 Err(failure) => return Err(failure),
             }
         }
-        let pinned = self.pinned_state(past.now, vec![database], collections, pins);
+        let pinned = self.pinned_state(past.now, databases, collections, pins);
         let mut pinned = pinned.await?;
         pinned.left_out = left_out;
         Ok(pinned)

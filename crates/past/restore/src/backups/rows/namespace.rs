@@ -76,7 +76,9 @@ impl RestoreService {
             EarlierState::At(at) => {
                 let at = Timestamp(*at);
                 let (past, _) = self.collection_at(&name, at).await?;
-                self.replace_rows(past.only()?, request(at), progress).await
+                let then = past.only()?;
+                self.check_stays_encrypted(&past.state, then, &name.database)?;
+                self.replace_rows(then, request(at), progress).await
             }
             EarlierState::Backup(from) => {
                 let location = self.open_location(&from.location).await?;
