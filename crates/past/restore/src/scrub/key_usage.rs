@@ -10,7 +10,13 @@ use holdfast_storage::{Digest, ObjectInfo, paths::ObjectName};
 use holdfast_types::{Code, DatabaseId, Failure};
 use tokio::time::timeout;
 
-use super::{Pass, needed::Checklist, pass::ARRIVAL_MAX, used_locations};
+use super::{
+    Pass,
+    needed::Checklist,
+    pass::ARRIVAL_MAX,
+    sources::{LOCATIONS_MAX, remembered_locations},
+    used_locations,
+};
 use crate::RestoreService;
 
 /// Files and bytes by database, key and place.
@@ -160,14 +166,22 @@ impl RestoreService {
             }
         }
         let used = used_locations(&self.parts.catalog, self.parts.manifests.meta()).await?;
-        for name in pass.location_names().await {
+        let remembered = remembered_locations(self.parts.manifests.meta()).await?;
+        if remembered.len() >= LOCATIONS_MAX {
+            let forgotten = format!("only the last {LOCATIONS_MAX} locations are remembered");
+            note("earlier backups", Err(Failure::invalid(forgotten)));
+        }
+        let mut names = pass.location_names().await;
+        names.extend(remembered.into_iter().filter(|name| !name.is_empty()));
+        for name in names {
             let place = format!("backups in {name}");
             let counting = async {
                 let opened = timeout(ARRIVAL_MAX, self.open_location(&name)).await;
                 let location = match opened
                     .map_err(|_| Failure::new(Code::Unavailable, "it does not answer"))?
                 {
-                    // The settings may name a location that has no backups, such as the second bucket.
+                    // The settings may name a location that has no backups, such as the second bucket,
+                    // and one that is no longer in use may have been removed.
                     Err(empty) if empty.code == Code::InvalidArgument && !used.contains(&name) => {
                         return Ok(());
                     }

@@ -16,7 +16,9 @@ use super::{
 use crate::RestoreService;
 
 /// Number of backup locations that are remembered.
-const LOCATIONS_MAX: usize = 16;
+pub(super) const LOCATIONS_MAX: usize = 256;
+/// The locations that were used last, up to this number, count as being in use.
+const USED_MAX: usize = 16;
 
 impl Pass<'_> {
     /// Replaces an object by a copy with its hash. Returns where that was, or why there is none.
@@ -129,7 +131,7 @@ impl Pass<'_> {
 }
 
 impl RestoreService {
-    /// Remembers a backup location as a source of repairs.
+    /// Remembers a backup location, whose backups may repair a file or need a root key.
     pub(crate) async fn remember_location(&self, location: &str) -> Result<(), Failure> {
         let meta = self.parts.manifests.meta();
         let key = keys::BACKUP_LOCATIONS;
@@ -156,11 +158,16 @@ pub async fn used_locations(
     meta: &dyn MetaStore,
 ) -> Result<BTreeSet<String>, Failure> {
     let (schedules, _) = catalog.schedules().await?;
-    let remembered = decode(meta.get(keys::BACKUP_LOCATIONS).await?.as_ref());
+    let remembered = remembered_locations(meta).await?.into_iter().take(USED_MAX);
     let scheduled = schedules
         .into_iter()
         .map(|it| it.schedule.template.backup().location.clone());
     Ok(scheduled.chain(remembered).collect())
+}
+
+/// The locations to which this server has written backups, the latest first.
+pub(super) async fn remembered_locations(meta: &dyn MetaStore) -> Result<Vec<String>, Failure> {
+    Ok(decode(meta.get(keys::BACKUP_LOCATIONS).await?.as_ref()))
 }
 
 fn remembering(locations: &[String]) -> Txn {
