@@ -93,7 +93,7 @@ pub struct Recovery {
 pub struct Findings {
     /// The number of log records that would be lost. `None` if they can't be counted.
     pub loss_records: Option<u64>,
-    /// The collections and the users that would be lost.
+    /// The collections, the users and the changes of definitions that would be lost.
     pub lacks: Vec<String>,
     /// Which objects were found to exist, and when.
     pub listed: Option<String>,
@@ -223,7 +223,8 @@ async fn collect<'c>(
         site,
         unapplied_salvages,
         unasked_for_salvages,
-        is_encrypted: snapshot.databases().any(|it| it.is_encrypted()),
+        // A dropped database leaves its keyring, and a copy may still have that database.
+        is_encrypted: !snapshot.keyrings().is_empty(),
     })
 }
 

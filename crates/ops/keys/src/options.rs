@@ -6,10 +6,10 @@ use std::{
     time::Duration,
 };
 
-use holdfast_meta::keyring::parse_root_keys;
+use holdfast_meta::keyring::{is_simple_name, parse_root_keys};
 use serde::{Deserialize, Serialize};
 
-use crate::root_keys::{AWS_KMS, FILE, VAULT, is_simple_name};
+use crate::root_keys::{AWS_KMS, FILE, VAULT};
 
 /// Where root keys are, and how often they are checked.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

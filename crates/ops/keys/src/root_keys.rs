@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use async_trait::async_trait;
 use holdfast_crypto::{Fingerprint, KeyringId, SecretKey};
-use holdfast_meta::keyring::{RootKey, Wrapping};
+use holdfast_meta::keyring::{RootKey, Wrapping, is_simple_name};
 use holdfast_types::{Code, Coded};
 use tokio::time::timeout;
 
@@ -206,12 +206,6 @@ impl RootKeys {
             "root key {root_key}: {problem}"
         )))
     }
-}
-
-/// Whether a name can be one component of a path or a URL.
-pub(crate) fn is_simple_name(name: &str) -> bool {
-    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-    (1..=128).contains(&name.len()) && !name.starts_with('.') && name.chars().all(is_allowed)
 }
 
 /// Limits the time of a request, counts it, and adds the root key to its error.

@@ -213,6 +213,8 @@ fn a_restore_takes_no_other_key_for_its_name_except_the_default_one() {
         key("file/default", 1),
         key("file/old", 3),
         key("file/shop", 2),
+        key("file/from the safe", 5),
+        key("file/.hidden", 6),
     ];
     for (name, fingerprint, expect) in [
         ("file/shop", 2, Some("file/shop")),
@@ -221,7 +223,10 @@ fn a_restore_takes_no_other_key_for_its_name_except_the_default_one() {
         ("file/absent", 1, Some("file/default")),
         ("file/default", 3, Some("file/default")),
         ("file/absent", 4, Some("file/absent")),
+        ("file/absent", 5, Some("file/0000000000000005")),
+        ("file/shop", 6, Some("file/0000000000000006")),
     ] {
-        assert_eq!(name_here(&key(name, fingerprint), &files), expect, "{name}");
+        let found = name_here(&key(name, fingerprint), &files);
+        assert_eq!(found.as_deref(), expect, "{name}");
     }
 }

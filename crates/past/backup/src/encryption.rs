@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use holdfast_crypto::{DataKey, Keys};
 use holdfast_meta::{
     Catalog,
-    keyring::{Keyring, name_here, parse_root_keys, set_root_keys},
+    keyring::{Keyring, name_here, set_root_keys},
 };
 use holdfast_storage::{Manifest, ObjectInfo, SegmentEntry, Store, Uncommitted, paths::ObjectName};
 use holdfast_types::{Code, Coded, Failure, ShardId};
@@ -104,8 +104,9 @@ impl Backup {
             .collect()
     }
 
-    /// Checks that a new server with the root keys of this process could open the backup. The data keys
-    /// that this process has already don't count.
+    /// Checks that a new server with the root keys of this process could open the backup, and give
+    /// its databases new keyrings. The data keys that this process has already don't count. Call
+    /// [`Self::rename_root_keys`] first, as a restore does.
     ///
     /// # Errors
     /// `Locked` if a root key is gone; `Unavailable` if a key service does not answer.
@@ -119,6 +120,10 @@ impl Backup {
                     "on a new server, database {database} of this backup is locked"
                 ))
             })?;
+        }
+        for database in &self.databases {
+            let wrapped = catalog.try_wrap(&database.name, &database.properties).await;
+            wrapped.map_err(|failure| failure.within("on a new server"))?;
         }
         Ok(())
     }
@@ -137,8 +142,7 @@ impl Backup {
         for keyring in self.decoded_keyrings()? {
             let mut names = Vec::new();
             for root_key in catalog.root_keys_of(&keyring).await {
-                let name = name_here(&root_key, &key_files).map(str::to_owned);
-                let name = name.filter(|it| parse_root_keys(it).is_ok() && !names.contains(it));
+                let name = name_here(&root_key, &key_files).filter(|it| !names.contains(it));
                 names.extend(name);
             }
             if names.is_empty() {

@@ -66,7 +66,7 @@ pub use holds::Hold;
 pub use layout::{MARKER, OBJECTS};
 pub use location::{Lifecycle, Location, OpenLocation};
 pub use own::OwnBackups;
-pub use plan::{PlannedCollection, RecoveryPlan, Shortfall};
+pub use plan::{Defined, PlannedCollection, RecoveryPlan, Shortfall};
 pub use planner::{Planner, RestorePlan};
 pub use progress::Progress;
 pub use restore::{BackedUpPart, Placement, RestoreTarget};

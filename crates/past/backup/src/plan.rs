@@ -24,6 +24,9 @@ pub struct RecoveryPlan {
     pub collections: BTreeMap<CollectionId, PlannedCollection>,
     /// The names of the users, or `None` if the copy was made without users.
     pub users: Option<BTreeSet<String>>,
+    /// A hash of each definition, by kind and name. Only hashes of one process can be compared.
+    /// Empty if the plan does not say.
+    pub definitions: BTreeMap<(Defined, String), u64>,
     /// The root keys that wrap the copy's keyrings, as `provider/name`.
     pub root_keys: BTreeSet<String>,
     /// The number of objects that the recovery needs, or `None` if they are not counted.
@@ -45,6 +48,33 @@ pub struct PlannedCollection {
     pub rows: Option<u64>,
 }
 
+/// The kinds of things that have a definition. No log record carries a change of one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Defined {
+    /// A database, with its properties.
+    Database,
+    /// A collection, with its schema, properties, partitions, indexes and aliases.
+    Collection,
+    /// A user, with a password, roles and API keys.
+    User,
+    /// An access role, with its grants.
+    Role,
+    /// A privilege group.
+    PrivilegeGroup,
+}
+
+impl Defined {
+    fn noun(self) -> &'static str {
+        match self {
+            Self::Database => "database",
+            Self::Collection => "collection",
+            Self::User => "user",
+            Self::Role => "role",
+            Self::PrivilegeGroup => "privilege group",
+        }
+    }
+}
+
 /// What a running server has, and a recovery would not give.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Shortfall {
@@ -52,6 +82,9 @@ pub struct Shortfall {
     pub collections: BTreeMap<CollectionId, String>,
     /// The names of the users.
     pub users: Vec<String>,
+    /// The other names that would mean something else after the recovery: what has been created,
+    /// altered, renamed or dropped since the copy was made.
+    pub changed: BTreeMap<Defined, Vec<String>>,
     /// The number of log records, of all channels. `None` if one of the plans has no positions.
     pub records: Option<u64>,
 }
@@ -105,14 +138,38 @@ impl RecoveryPlan {
             last.0.saturating_sub(planned.0)
         });
         let has_positions = !self.last_records.is_empty() && !live.last_records.is_empty();
-        Shortfall {
+        let mut shortfall = Shortfall {
             collections: absent.map(|(id, it)| (*id, it.name.clone())).collect(),
             users: (live.users.iter().flatten())
                 .filter(|name| !has_user(name))
                 .cloned()
                 .collect(),
+            changed: BTreeMap::new(),
             records: has_positions.then(|| behind.sum()),
+        };
+        let collections = (shortfall.collections.values()).map(|it| (Defined::Collection, it));
+        let users = shortfall.users.iter().map(|it| (Defined::User, it));
+        let named: BTreeSet<_> = collections.chain(users).collect();
+        for (kind, name) in self.differing_definitions(live) {
+            if !named.contains(&(*kind, name)) {
+                shortfall
+                    .changed
+                    .entry(*kind)
+                    .or_default()
+                    .push(name.clone());
+            }
         }
+        shortfall
+    }
+
+    /// What only one of the plans defines, or each in another way.
+    fn differing_definitions<'p>(&'p self, other: &'p Self) -> BTreeSet<&'p (Defined, String)> {
+        let (ours, theirs) = (&self.definitions, &other.definitions);
+        if ours.is_empty() || theirs.is_empty() {
+            return BTreeSet::new();
+        }
+        let all = ours.keys().chain(theirs.keys());
+        all.filter(|it| ours.get(*it) != theirs.get(*it)).collect()
     }
 }
 
@@ -147,13 +204,16 @@ impl fmt::Display for RecoveryPlan {
 }
 
 impl Shortfall {
-    /// Names the collections and the users, in a phrase for each kind that has any.
+    /// Names the collections, the users and the changes, in a phrase for each kind that has any.
     #[must_use]
     pub fn phrases(&self) -> Vec<String> {
         let collections = Vec::from_iter(self.collections.values().cloned());
         let kinds = [("collection", &collections), ("user", &self.users)];
         let kinds = kinds.into_iter().filter(|(_, names)| !names.is_empty());
-        kinds.map(|(kind, names)| named(kind, names)).collect()
+        let absent = kinds.map(|(kind, names)| named(kind, names));
+        let changed = (self.changed.iter())
+            .map(|(kind, names)| format!("changes to {}", named(kind.noun(), names)));
+        absent.chain(changed).collect()
     }
 }
 

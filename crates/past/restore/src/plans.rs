@@ -1,18 +1,21 @@
 //! Makes the plan of a recovery from a copy, with the steps of the recovery that write nothing.
 //! `--dry-run` prints such a plan, and the verdict compares it with the server.
 
+pub(crate) mod definitions;
+
 use std::{collections::BTreeMap, sync::Arc};
 
 use holdfast_access::{Access, access::Export};
 use holdfast_backup::{Backup, Planner, RecoveryPlan, RestorePlan};
 use holdfast_history::Replay;
-use holdfast_meta::CatalogSnapshot;
+use holdfast_meta::{CatalogSnapshot, MemoryStore};
 use holdfast_storage::{
     Mirror,
     mirror::bootstrap::{BootstrapError, Completeness, Recovered},
 };
 use holdfast_types::Failure;
 
+use self::definitions::{define_access, define_collection, define_database};
 use crate::users_of;
 
 /// The plan of a bootstrap from an object store, and the definitions that it would give.
@@ -35,14 +38,26 @@ pub async fn plan_backup(
     with_users: bool,
 ) -> Result<RestorePlan, Failure> {
     let mut plan = Box::pin(planner.plan(backup)).await?;
+    let recovery = &mut plan.recovery;
+    for database in &backup.databases {
+        define_database(recovery, database);
+    }
+    for collection in &backup.collections {
+        define_collection(recovery, &collection.meta);
+    }
+    let access = Access::open(Arc::new(MemoryStore::new())).await?;
     if with_users {
         match users_of(backup) {
-            Ok(users) => {
-                plan.recovery.users = users.map(|it| it.user_names().map(str::to_owned).collect());
+            Ok(Some(users)) => {
+                access.restore_export(&users).await?;
+                access.refresh().await?;
+                recovery.users = Some(users.user_names().map(str::to_owned).collect());
             }
-            Err(damaged) => plan.recovery.missing.push(damaged.message),
+            Ok(None) => {}
+            Err(damaged) => recovery.missing.push(damaged.message),
         }
     }
+    define_access(recovery, &access.directory());
     Ok(plan)
 }
 

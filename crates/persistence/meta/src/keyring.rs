@@ -155,9 +155,10 @@ pub trait KeyManager: Send + Sync {
 }
 
 /// The name under which a server with these `key_files` wraps a new keyring in place of `wanted`.
-/// `None` if the server lacks that key, and has another one of its name.
+/// `None` if the server lacks that key, and has another one of its name. A file whose name is not
+/// that of a root key goes by its fingerprint.
 #[must_use]
-pub fn name_here<'k>(wanted: &'k RootKey, key_files: &'k [RootKey]) -> Option<&'k str> {
+pub fn name_here(wanted: &RootKey, key_files: &[RootKey]) -> Option<String> {
     let is_same = |it: &&RootKey| it.fingerprint == wanted.fingerprint;
     let same = key_files.iter().find(is_same);
     let found = match key_files.iter().find(|it| it.name == wanted.name) {
@@ -165,7 +166,20 @@ pub fn name_here<'k>(wanted: &'k RootKey, key_files: &'k [RootKey]) -> Option<&'
         Some(_) => same,
         None => same.or(Some(wanted)),
     };
-    found.map(|it| &*it.name)
+    let found = found?;
+    Some(match (found.name.split_once('/'), found.fingerprint) {
+        (Some((provider, file)), Some(fingerprint)) if !is_simple_name(file) => {
+            format!("{provider}/{fingerprint}")
+        }
+        _ => found.name.clone(),
+    })
+}
+
+/// Whether a name can be one component of a path or a URL.
+#[must_use]
+pub fn is_simple_name(name: &str) -> bool {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    (1..=128).contains(&name.len()) && !name.starts_with('.') && name.chars().all(is_allowed)
 }
 
 /// Whether a property is about encryption.

@@ -1,6 +1,6 @@
 //! Root keys in files, which are read for each use.
 //!
-//! A name chooses the file that wraps. To unwrap, any file will do that has the right key.
+//! A name or a fingerprint chooses the file that wraps. To unwrap, any file will do that has the right key.
 
 use std::{
     fs::{self, File},
@@ -48,14 +48,22 @@ impl KeyFiles {
         (key_file.is_some() || key_dir.is_some()).then_some(Self { key_file, key_dir })
     }
 
-    /// Wraps `key` with the file of this name. Also returns the fingerprint of that file's key.
+    /// Wraps `key` with the file of this name, or else with the one whose fingerprint `name` is. Also
+    /// returns the fingerprint of that file's key.
     pub(super) async fn encrypt(
         &self,
         name: &str,
         keyring: KeyringId,
         key: &SecretKey,
     ) -> Result<(Vec<u8>, Fingerprint), RootKeyError> {
-        let root = self.named(name).await?;
+        let root = match self.named(name).await {
+            Ok(root) => root,
+            Err(problem) => {
+                let mut keys = self.all().await.keys.into_iter().map(|(_, root)| root);
+                let found = keys.find(|root| root.fingerprint().to_string() == name);
+                found.ok_or(problem)?
+            }
+        };
         let ciphertext = for_keyring(&root, keyring).encrypt(ASSOCIATED, key.expose());
         Ok((ciphertext, root.fingerprint()))
     }

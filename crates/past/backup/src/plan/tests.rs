@@ -26,6 +26,35 @@ fn collections_are_compared_by_id() {
 }
 
 #[test]
+fn a_name_that_would_mean_something_else_is_named_once() {
+    let define = |plan: &mut RecoveryPlan, kind, name: &str, hash| {
+        plan.definitions.insert((kind, name.to_owned()), hash);
+    };
+    let mut copy = plan(&[(1, "a.old"), (2, "a.same")], None, &[]);
+    let mut live = plan(&[(1, "a.renamed"), (2, "a.same"), (3, "a.new")], None, &[]);
+    for plan in [&mut copy, &mut live] {
+        for (id, collection) in plan.collections.clone() {
+            define(
+                plan,
+                Defined::Collection,
+                &collection.name,
+                id.0.unsigned_abs(),
+            );
+        }
+    }
+    define(&mut copy, Defined::Role, "reader", 1);
+    define(&mut live, Defined::Role, "reader", 2);
+    let expected = [
+        "the collection a.new",
+        "changes to the collections a.old, a.renamed",
+        "changes to the role reader",
+    ];
+    assert_eq!(copy.lacks(&live).phrases(), expected);
+    copy.definitions.clear();
+    assert_eq!(copy.lacks(&live).phrases(), expected[..1]);
+}
+
+#[test]
 fn a_copy_without_users_lacks_all_of_them() {
     let live = plan(&[], Some(&["a", "b", "c", "d", "e", "f", "g"]), &[]);
     assert_eq!(

@@ -35,6 +35,21 @@ impl RestoreService {
                 checked => checked?,
             }
         }
+        let catalog = &self.parts.catalog;
+        let snapshot = catalog.snapshot();
+        for database in &backup.databases {
+            // An encrypted database that exists keeps its keyring.
+            if snapshot
+                .database(&database.name)
+                .is_ok_and(|it| it.is_encrypted())
+            {
+                continue;
+            }
+            match catalog.try_wrap(&database.name, &database.properties).await {
+                Err(locked) if locked.code == Code::Locked => plan.missing.push(locked.message),
+                wrapped => wrapped?,
+            }
+        }
         Ok(BackupReport {
             backups: vec![backup.summary()],
             plan: plan.to_string().lines().map(str::to_owned).collect(),

@@ -202,7 +202,7 @@ impl Inspector {
                 continue;
             }
             let found = match read {
-                Ok(backup) => Box::pin(self.plan(&location, &planner, record, &backup)).await,
+                Ok(backup) => Box::pin(self.plan(&location, &planner, record, backup)).await,
                 Err(failure) => Err(failure),
             };
             tried += usize::from(!is_partial);
@@ -225,16 +225,17 @@ impl Inspector {
         location: &Location,
         planner: &Planner<'_>,
         record: &BackupRecord,
-        backup: &Backup,
+        mut backup: Backup,
     ) -> Result<PlannedBackup, Failure> {
         if let Some(damage) = &record.damage {
             let failed = format!("it has failed a test: {damage}");
             return Err(Failure::new(Code::Corrupt, failed));
         }
-        let plan = plan_backup(planner, backup, true).await?;
+        let plan = plan_backup(planner, &backup, true).await?;
         if let Some(problem) = plan.recovery.problem() {
             return Err(Failure::new(Code::Corrupt, problem));
         }
+        backup.rename_root_keys(&self.catalog).await?;
         backup.check_root_keys(&self.catalog).await?;
         let verified = match verified_ms(record) {
             Some(at_ms) => Some(Verified {

@@ -11,12 +11,18 @@ use holdfast_types::{ChannelId, Failure, Lsn, Timestamp};
 use tokio::time::{Instant, timeout};
 
 use super::test_restore::is_test_database;
-use crate::{RestoreService, plans::user_names};
+use crate::{
+    RestoreService,
+    plans::{
+        definitions::{define_access, define_collection, define_database},
+        user_names,
+    },
+};
 
 /// How long the owners of the channels may take to name their last records.
 const POSITIONS_MAX: Duration = Duration::from_secs(2);
 
-/// The collections, users and log positions of the server.
+/// The collections, users, definitions and log positions of the server.
 pub(crate) struct Live {
     plan: RecoveryPlan,
     /// The latest timestamp that is known.
@@ -51,8 +57,13 @@ impl RestoreService {
             if database.is_some_and(|it| is_test_database(it)) {
                 plan.collections.remove(&meta.id);
             }
+            define_collection(&mut plan, meta);
+        }
+        for database in snapshot.databases().filter(|it| !is_test_database(it)) {
+            define_database(&mut plan, database);
         }
         let access = &self.parts.access;
+        define_access(&mut plan, &access.directory());
         let mut users = user_names(access);
         // Without logins, root has nothing that could be lost.
         users.retain(|name| name != ROOT || access.had_logins());

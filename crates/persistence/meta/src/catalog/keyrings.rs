@@ -224,6 +224,36 @@ impl Catalog {
         let Some(list) = Cipher::of(properties).root_keys else {
             return Ok(restored);
         };
+        let (usable, problems) = self.usable_root_keys(name, list).await?;
+        if !problems.is_empty() {
+            tracing::warn!(database = name, %problems, "the restored database lacks some of its root keys; add them with `holdfast keys rewrap`");
+        }
+        set_root_keys(&mut restored, &usable);
+        Ok(restored)
+    }
+
+    /// Checks that a restore could wrap a new keyring for a database with these properties.
+    ///
+    /// # Errors
+    /// As [`Self::properties_for_restore`], for a database that does not exist yet.
+    pub async fn try_wrap(
+        &self,
+        name: &str,
+        properties: &[(String, String)],
+    ) -> Result<(), Failure> {
+        match Cipher::of(properties).root_keys {
+            Some(list) => self.usable_root_keys(name, list).await.map(drop),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the root keys in `list` that wrap here, or else the default ones, and why the others
+    /// don't wrap.
+    async fn usable_root_keys(
+        &self,
+        name: &str,
+        list: &str,
+    ) -> Result<(Vec<String>, String), Failure> {
         let manager = self.key_manager()?;
         let mut usable = Vec::new();
         let mut problems = Vec::new();
@@ -246,11 +276,7 @@ impl Catalog {
             let message = format!("database {name} is encrypted, and locked here: {problems}");
             return Err(Failure::new(Code::Locked, message));
         }
-        if !problems.is_empty() {
-            tracing::warn!(database = name, %problems, "the restored database lacks some of its root keys; add them with `holdfast keys rewrap`");
-        }
-        set_root_keys(&mut restored, &usable);
-        Ok(restored)
+        Ok((usable, problems))
     }
 
     /// The root keys that properties ask for; `None` for a plain database.
