@@ -299,7 +299,7 @@ impl Seeder<'_> {
                     let missing = AtomicU64::new(0);
                     tokio::select! {
                         never = self.report_missing(&copier, &missing) => match never {},
-                        staged = Box::pin(stage(&copier, &missing)) => staged?,
+                        staged = Box::pin(stage(&copier, pb::FollowRequest::default(), &missing)) => staged?,
                     }
                 }
             };

@@ -4,6 +4,8 @@
 //! Revisions alone can't show a rollback, because the metadata reach them again with other changes.
 //! So a watermark key is written before definitions are sent, and its revision is sent with them.
 //! Nothing else writes that key, so after a rollback it stays behind.
+//!
+//! The watermark also dates the starts of owners, which show lost records after a trim: see [`Sent`].
 
 use std::time::Duration;
 
@@ -13,7 +15,8 @@ use holdfast_meta::{
     topology::{Group, SiteId, group_of_key},
 };
 use holdfast_proto::admin as pb;
-use holdfast_types::{Code, Failure};
+use holdfast_stream_node::Sent;
+use holdfast_types::{ChannelId, Code, Failure};
 
 use crate::{Region, copy::is_definition, terms::within};
 
@@ -21,10 +24,11 @@ use crate::{Region, copy::is_definition, terms::within};
 const WRITE_MAX: Duration = Duration::from_secs(3);
 
 /// The watermark key for one group and one standby site.
+#[derive(Clone)]
 pub(crate) struct Watermark {
     region: Region,
     group: String,
-    key: String,
+    sent: Sent,
     timeline: u64,
 }
 
@@ -33,7 +37,7 @@ impl Watermark {
         Ok(Self {
             region: region.clone(),
             group: group.name.clone(),
-            key: format!("coordinator/sent/{}/{}", group.name, site.0),
+            sent: Sent::new(group, group.term, site),
             timeline: region.fence.started()?.timeline,
         })
     }
@@ -53,6 +57,23 @@ impl Watermark {
         Err(Failure::new(Code::Corrupt, problem))
     }
 
+    /// Fails with `Corrupt` if the standby site's log ends at a record that this primary can't have
+    /// sent. That needs no record, so it also works after a trim.
+    pub(crate) async fn check_end(&self, end: &pb::ReplicatedEnd) -> Result<(), Failure> {
+        let channel = ChannelId(end.channel);
+        let start = self.sent.start(&*self.region.meta, channel).await?;
+        let Some(start) = start.filter(|start| start.after.0 < end.lsn) else {
+            return Ok(());
+        };
+        let why = format!("the primary went back to record {}", start.after);
+        Err(lacks_records(channel, &why))
+    }
+
+    /// Whether `key` notes the start of an owner. A stream that sees it must advance the watermark.
+    pub(crate) fn is_start(&self, key: &str) -> bool {
+        self.sent.is_start(key)
+    }
+
     /// Returns the revision up to which the other site really has all definitions. It is below
     /// `claimed` if this site reused revisions for definitions that it never sent.
     pub(crate) async fn shared(&self, claimed: u64) -> Result<u64, Failure> {
@@ -69,10 +90,9 @@ impl Watermark {
 
     async fn stored(&self) -> Result<Option<u64>, Failure> {
         // Listed, because `get` may wait for the object store.
-        let mut listed = self.region.meta.range(&self.key).await?.items.into_iter();
-        Ok(listed
-            .find(|it| it.key == self.key)
-            .map(|it| it.mod_revision))
+        let key = self.sent.watermark_key();
+        let mut listed = self.region.meta.range(key).await?.items.into_iter();
+        Ok(listed.find(|it| it.key == key).map(|it| it.mod_revision))
     }
 
     fn covers(&self, key: &str) -> bool {
@@ -99,7 +119,7 @@ impl Watermark {
     /// to be replaced, so the definitions must be sent anyway.
     pub(crate) async fn advance(&self) -> Option<pb::DefinitionsWatermark> {
         let timeline = self.timeline;
-        let put = Txn::new().put(self.key.clone(), Bytes::new());
+        let put = Txn::new().put(self.sent.watermark_key().to_owned(), Bytes::new());
         let writing = async { Ok(self.region.meta.txn(put).await?) };
         match within(WRITE_MAX, "the metadata store", writing).await {
             Ok(TxnOutcome::Done { revision }) => {
@@ -112,4 +132,12 @@ impl Watermark {
             }
         }
     }
+}
+
+/// The refusal of a standby site whose log is not a prefix of the primary's.
+pub(crate) fn lacks_records(channel: ChannelId, why: &dyn std::fmt::Display) -> Failure {
+    let problem = format!(
+        "the standby site has records of channel {channel} that the primary lacks ({why}): fail over to it, or start it with empty data"
+    );
+    Failure::new(Code::Corrupt, problem)
 }

@@ -24,6 +24,7 @@
 //! | `pending`     | the first manifests of restored collections                      |
 //! | `first_rows`  | the bases of restored collections at a standby site              |
 //! | `rewind`      | follows a site that has lost a failover, and was seeded          |
+//! | `stale`       | replaces the files of an abandoned history after a seeding       |
 //! | `garbage`     | deletes what is older than its retention                         |
 //! | `progress`    | how far each task is behind, and why                             |
 //!
@@ -48,6 +49,7 @@ mod progress;
 mod records;
 mod refusal;
 mod rewind;
+mod stale;
 mod stamp;
 mod state;
 #[cfg(test)]
@@ -302,9 +304,11 @@ impl SecondBucket {
         }
 
         let mut earlier = parent.filter(|it| it.number < timeline.number);
-        if let Some(seeded) =
-            earlier.take_if(|_| position.is_some_and(|at| at.timeline == mirror_timeline))
-        {
+        let seeded = earlier.take_if(|_| position.is_some_and(|at| at.timeline == mirror_timeline));
+        if seeded.is_some() || !forks.is_empty() {
+            Box::pin(session.replace_stale(&files, &present)).await?;
+        }
+        if let Some(seeded) = seeded {
             Box::pin(session.follow_seeding(seeded, &forks)).await?;
         } else {
             Box::pin(session.truncate_archives(&forks)).await?;

@@ -123,7 +123,8 @@ pub(crate) async fn read<const N: usize>(
     }
 }
 
-fn decode<const N: usize>(key: &str, value: &Bytes) -> Result<[u8; N], Failure> {
+/// The `N` bytes in the value of a key.
+pub(crate) fn decode<const N: usize>(key: &str, value: &Bytes) -> Result<[u8; N], Failure> {
     let payload = envelope::open(key, value)?;
     let bytes = payload
         .as_ref()

@@ -31,6 +31,7 @@
 //! | [`claim`]         | what a channel's owner keeps in the metadata store                       |
 //! | [`damage`]        | shards whose manifest can't be read                                      |
 //! | [`watermark`]     | the highest timestamp that was read at, across owners                    |
+//! | [`sent`]          | how much of a log a standby site can share with this primary             |
 //! | [`bootstrap`]       | the metadata of a channel, bootstrapped after a loss                       |
 //! | [`metrics`]       | what is measured                                                         |
 //!
@@ -56,6 +57,7 @@ mod plan;
 mod recent_keys;
 mod reconcile;
 mod replica;
+mod sent;
 mod service;
 mod shard;
 mod standby_reads;
@@ -72,5 +74,6 @@ pub use flush::FreshRows;
 pub use guard::WriteGuard;
 pub use options::Options;
 pub use plan::{PlannedOwner, balance_channels};
+pub use sent::{Sent, Start};
 pub use service::{Components, StreamNodeService};
 pub use supervisor::{ChannelRole, ChannelStatus};

@@ -19,6 +19,7 @@ use crate::{
     claim::Claim,
     metrics,
     node::Node,
+    sent::{Start, note_start},
     watermark::Watermark,
 };
 
@@ -137,6 +138,11 @@ async fn open(
     // reads that earlier owners have answered, and of earlier terms. Otherwise a write could appear
     // in the past of a read.
     state.observe(replay_after.ts);
+    let topology = node.components.catalog.snapshot().topology().cloned();
+    if let Some(topology) = topology {
+        let ts = state.last_ts();
+        note_start(claim, &topology, Start { after: last, ts }).await?;
+    }
     let floor = watermark.ceiling().max(role.since);
     if role.is_home {
         state.observe(floor);

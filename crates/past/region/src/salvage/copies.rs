@@ -7,7 +7,11 @@ use std::{
 
 use arrow_array::UInt32Array;
 use arrow_select::take::take;
-use holdfast_meta::CollectionMeta;
+use holdfast_meta::{
+    CollectionMeta,
+    topology::{Fork, Group},
+};
+use holdfast_stream_node::Sent;
 use holdfast_types::{ChannelId, CollectionId, Failure, FieldId, Timestamp, columns};
 use holdfast_wal::record::EncodedRecord;
 
@@ -32,6 +36,30 @@ impl Saver<'_> {
             }
         }
         Ok(found)
+    }
+
+    /// If this site went back to a snapshot and so lost records of the new primary, returns the last
+    /// timestamp in that snapshot. The histories have parted there: a later row that the saved rows
+    /// lack was not deleted.
+    pub(super) async fn went_back_to(
+        &self,
+        group: &Group,
+        diverged: &Fork,
+    ) -> Result<Option<Timestamp>, Failure> {
+        // Unlike `diverged`, this fork was not moved back, so it has what the new primary had.
+        let Some(fork) = group.forks.iter().find(|it| it.term == diverged.term + 1) else {
+            return Ok(None);
+        };
+        let sent = Sent::new(group, diverged.term, fork.primary);
+        let mut has_lost = false;
+        let mut newest = Timestamp::ZERO;
+        for (channel, position) in &fork.positions {
+            if let Some(start) = sent.start(&*self.region.meta, *channel).await? {
+                has_lost |= start.after < *position;
+                newest = newest.max(start.ts);
+            }
+        }
+        Ok(has_lost.then_some(newest))
     }
 
     /// Saves the rows as writes, one for each timestamp among those that are read together.

@@ -227,7 +227,12 @@ impl Saver<'_> {
         let more = self.with_missing_records().await?;
         self.whole.extend(more);
         match self.save_rows(group, diverged).await {
-            Ok(()) => self.summary.logs.iter_mut().for_each(|log| log.missing = 0),
+            Ok(()) => {
+                self.summary.logs.iter_mut().for_each(|log| log.missing = 0);
+                if let Some(ts) = self.went_back_to(group, diverged).await? {
+                    self.summary.forked = self.summary.forked.min(ts.0);
+                }
+            }
             Err(error) if error.code == Code::Corrupt => {
                 tracing::error!(%error, "the rows of missing records can't be salvaged either");
                 self.whole = before;

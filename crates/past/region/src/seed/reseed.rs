@@ -9,6 +9,7 @@ use std::{
 
 use futures::FutureExt;
 use holdfast_meta::topology::{Freshness, Group, Phase, Topology};
+use holdfast_proto::admin as pb;
 use holdfast_storage::staging::Staging;
 use holdfast_types::{Code, Failure};
 use tokio::time::sleep;
@@ -94,10 +95,18 @@ impl Region {
         }
         let link = (&self.options, &self.link);
         let copier = Copier::new(name, link, &self.meta, &self.catalog, &self.store)?;
+        // A fenced site has salvaged what the primary lacks.
+        let has = if group.phase == Phase::Fenced {
+            pb::FollowRequest::default()
+        } else {
+            let after = Box::pin(self.last_records_here(group)).await?;
+            let followed = self.followed(name).await?.unwrap_or_default();
+            followed.request(group.term, after)
+        };
         let missing = AtomicU64::new(0);
         let seed = tokio::select! {
             never = self.report_staging(&copier, &missing) => match never {},
-            staged = Box::pin(stage(&copier, &missing)) => staged?,
+            staged = Box::pin(stage(&copier, has, &missing)) => staged?,
         };
         let (_, now) = known_group(&self.catalog, name)?;
         if !is_due(&now) || !seed.base.is_of(&now) {

@@ -49,9 +49,17 @@ impl Base {
     /// Fetches the group's keys from the primary. Also returns the rest of the stream, which has
     /// the records.
     pub(crate) async fn read(copier: &Copier) -> Result<(Self, Messages), Failure> {
+        Self::read_after(copier, pb::FollowRequest::default()).await
+    }
+
+    /// Like [`Self::read`], but the primary refuses if it lacks something that `has` names.
+    async fn read_after(
+        copier: &Copier,
+        has: pb::FollowRequest,
+    ) -> Result<(Self, Messages), Failure> {
         let request = pb::FollowRequest {
             is_seeding: true,
-            ..pb::FollowRequest::default()
+            ..has
         };
         let mut messages = copier.messages(request).await?;
         let mut topology = None;
@@ -144,9 +152,14 @@ impl Seed {
     }
 }
 
-/// Stages the present state of the primary. `missing` counts the bytes of files meanwhile.
-pub(super) async fn stage(copier: &Copier, missing: &AtomicU64) -> Result<Seed, Failure> {
-    let (base, messages) = Base::read(copier).await?;
+/// Stages the present state of the primary, unless that lacks something that `has` names. `missing`
+/// counts the bytes of files meanwhile.
+pub(super) async fn stage(
+    copier: &Copier,
+    has: pb::FollowRequest,
+    missing: &AtomicU64,
+) -> Result<Seed, Failure> {
+    let (base, messages) = Base::read_after(copier, has).await?;
     tracing::info!(group = copier.group, primary = copier.address, "seeding");
     let staging = Staging::new(copier.store(), &copier.group);
     staging.clear().await?;

@@ -14,12 +14,13 @@ use futures::{
 };
 use holdfast_meta::{
     keys,
-    topology::{Group, is_followed},
+    topology::{Group, Phase, is_followed},
 };
 use holdfast_proto::admin::{self as pb, follow_message::Body};
 use holdfast_proxy::Sites;
 use holdfast_sites::status_of;
 use holdfast_storage::Digest;
+use holdfast_stream_node::Sent;
 use holdfast_types::{ChannelId, Code, Failure, Lsn, Timestamp};
 use holdfast_wal::{WalEntry, WalError};
 use tokio::sync::{mpsc, watch};
@@ -27,7 +28,10 @@ use tonic::Status;
 
 use self::definitions::Watch;
 use super::{Answers, not_primary};
-use crate::{Region, watermark::Watermark};
+use crate::{
+    Region,
+    watermark::{Watermark, lacks_records},
+};
 
 /// Time between two reports of progress.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
@@ -54,6 +58,22 @@ struct Feed {
 struct Logs {
     batches: SelectAll<Batches>,
     open: Vec<ChannelId>,
+    /// The standby site's last records whose hashes could not be compared, because of a trim.
+    uncompared: Vec<pb::ReplicatedEnd>,
+}
+
+impl Logs {
+    /// Checks that this site has not gone back behind the caller, as far as the metadata tell.
+    async fn check(
+        &mut self,
+        request: &pb::FollowRequest,
+        watermark: &Watermark,
+    ) -> Result<(), Failure> {
+        for end in std::mem::take(&mut self.uncompared) {
+            watermark.check_end(&end).await?;
+        }
+        watermark.check(request).await
+    }
 }
 
 /// Starts the replication stream for a standby site's request. Its task ends when the stream is
@@ -87,14 +107,20 @@ impl Feed {
         let group = topology.group(&request.group);
         let group = group.filter(|group| request.is_seeding || group.term == term);
         let group = group.ok_or_else(|| not_primary(&request.group, term))?;
-        if request.is_seeding {
-            return self.send_seed(group).await;
-        }
         let watermark = Watermark::new(region, group, theirs.me)?;
+        if request.is_seeding {
+            // This primary may have gone back since the site was told that it is too far behind.
+            self.check_prefix(group, &request, &watermark).await?;
+            let is_replaced = theirs
+                .group(&group.name)
+                .is_some_and(|it| it.phase == Phase::Seeding || it.failover.is_reseeding);
+            let replaced = is_replaced.then(|| Sent::new(group, group.term, theirs.me));
+            return self.send_seed(group, replaced).await;
+        }
         let sent = if request.only_compares {
             Box::pin(self.compare(group, &request, &watermark)).await
         } else {
-            Box::pin(self.send_all(group, &request, watermark)).await
+            Box::pin(self.send_all(group, &request, watermark.clone())).await
         };
         if sent
             .as_ref()
@@ -102,19 +128,30 @@ impl Feed {
         {
             // Check for a rollback first: on `SnapshotTooOld` the standby site is reseeded, and
             // might discard the only copy.
-            Watermark::new(region, group, theirs.me)?
-                .check(&request)
-                .await?;
-            let channels = region.channels_of(group);
-            for end in &request.after {
-                let channel = ChannelId(end.channel);
-                if channels.contains(&channel) {
-                    let ours = region.streams.point_of_channel(channel, Timestamp::ZERO);
-                    check_nothing_lost(ours.await?.lsn, end)?;
-                }
-            }
+            self.check_prefix(group, &request, &watermark).await?;
         }
         sent
+    }
+
+    /// Checks that the caller has nothing that this site has lost, without reading a record.
+    async fn check_prefix(
+        &self,
+        group: &Group,
+        request: &pb::FollowRequest,
+        watermark: &Watermark,
+    ) -> Result<(), Failure> {
+        let region = &self.region;
+        watermark.check(request).await?;
+        let channels = region.channels_of(group);
+        for end in &request.after {
+            let channel = ChannelId(end.channel);
+            if channels.contains(&channel) {
+                let ours = region.streams.point_of_channel(channel, Timestamp::ZERO);
+                check_nothing_lost(ours.await?.lsn, end)?;
+                watermark.check_end(end).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Checks that this site has all that the caller has, and sends a new revision.
@@ -124,9 +161,9 @@ impl Feed {
         request: &pb::FollowRequest,
         watermark: &Watermark,
     ) -> Result<(), Failure> {
-        self.open_logs(group, &request.after, &mut Logs::default())
-            .await?;
-        watermark.check(request).await?;
+        let mut logs = Logs::default();
+        self.open_logs(group, &request.after, &mut logs).await?;
+        logs.check(request, watermark).await?;
         self.send(Body::BaseEnd(pb::ReplicatedBaseEnd {
             revision: self.region.revision().await?,
             is_barrier: true,
@@ -147,7 +184,7 @@ impl Feed {
         // Both checks come before the base, which would drop what only the standby site still has.
         self.open_logs(group, after, &mut logs).await?;
         Box::pin(self.bridge_outage(group, request, &mut logs)).await?;
-        watermark.check(request).await?;
+        logs.check(request, &watermark).await?;
         let revision = self.send_base().await?;
         // All rows that the import jobs just sent count lie before these points.
         let points = self.points(group, POINT_MAX).await;
@@ -223,8 +260,9 @@ impl Feed {
         Ok(revision)
     }
 
-    /// Sends a base, and the records that a restart from it would read.
-    async fn send_seed(&self, group: &Group) -> Result<(), Failure> {
+    /// Sends a base, and the records that a restart from it would read. `replaced` names the site
+    /// if it replaces its logs by those.
+    async fn send_seed(&self, group: &Group, replaced: Option<Sent>) -> Result<(), Failure> {
         let region = &self.region;
         // The order matters: the manifests sent next then cover everything before these
         // checkpoints, and nothing beyond the log ends that are read afterwards.
@@ -250,6 +288,10 @@ impl Feed {
             let point = point.await?;
             log.last = log.last.max(point.lsn.0);
             log.closed = point.ts.0;
+        }
+        if let Some(sent) = replaced {
+            // Only now have all owners of these records noted their starts.
+            sent.forget_starts(&*region.meta).await?;
         }
         let end = pb::ReplicatedBaseEnd {
             has_snapshots: true,
@@ -333,35 +375,40 @@ impl Feed {
                 logs.open.push(channel);
             }
         }
-        logs.batches.extend(try_join_all(opening).await?);
+        for (batches, uncompared) in try_join_all(opening).await? {
+            logs.batches.push(batches);
+            logs.uncompared.extend(uncompared);
+        }
         Ok(())
     }
 
     /// Opens a channel's records after the standby site's last one, provided that this log has that
-    /// record.
+    /// record. Also returns `end` if its hash could not be compared.
     async fn open_log(
         &self,
         channel: ChannelId,
         end: Option<&pb::ReplicatedEnd>,
-    ) -> Result<Batches, Failure> {
+    ) -> Result<(Batches, Option<pb::ReplicatedEnd>), Failure> {
         let last = Lsn(end.map_or(0, |end| end.lsn).min(u64::MAX - 1));
-        let differs = |why: &dyn std::fmt::Display| {
-            let problem = format!(
-                "the standby site has records of channel {channel} that the primary lacks ({why}): fail over to it, or start it with empty data"
-            );
-            Failure::new(Code::Corrupt, problem)
-        };
         let records = match self.region.records(channel, last.next()).await {
-            Err(failure) if failure.code == Code::Corrupt => return Err(differs(&failure)),
+            Err(failure) if failure.code == Code::Corrupt => {
+                return Err(lacks_records(channel, &failure));
+            }
             records => records?,
         };
+        let mut uncompared = end.cloned();
         if let Some(end) = end.filter(|end| !end.blake3.is_empty())
             && let Some(ours) = self.region.digest_of_record(channel, last).await?
-            && end.blake3[..] != ours.0[..]
         {
-            return Err(differs(&format!("record {last} is another one")));
+            if end.blake3[..] != ours.0[..] {
+                return Err(lacks_records(
+                    channel,
+                    &format!("record {last} is another one"),
+                ));
+            }
+            uncompared = None;
         }
-        Ok(batches(channel, records))
+        Ok((batches(channel, records), uncompared))
     }
 
     /// Periodically closes the current timestamp in all channels of a group. Channels without an

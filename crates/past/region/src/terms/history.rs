@@ -12,6 +12,7 @@ use holdfast_proto::admin::{self as pb, follow_message::Body};
 use holdfast_runtime::Backoff;
 use holdfast_sites::failure_of;
 use holdfast_storage::Digest;
+use holdfast_stream_node::Sent;
 use holdfast_types::{ChannelId, Code, Failure, Lsn};
 
 use super::{known_group, machine::HOLD_MAX, peer::Peer, store, transitions::changed, within};
@@ -36,6 +37,18 @@ impl Region {
         })
     }
 
+    /// The last record of each channel of a group that this site follows.
+    pub(crate) async fn last_records_here(
+        &self,
+        group: &Group,
+    ) -> Result<Vec<pb::ReplicatedEnd>, Failure> {
+        let mut ends = Vec::new();
+        for channel in self.channels_of(group) {
+            ends.push(self.last_record(channel));
+        }
+        try_join_all(ends).await
+    }
+
     /// Has the primary of a group compare its logs with those here, as it does for a follower that
     /// connects. The follower itself may not have noticed yet that the primary has restarted.
     ///
@@ -47,11 +60,7 @@ impl Region {
         // Read our revision before the primary reads its own, so that ours is not ahead merely by
         // being read later.
         let followed = self.followed(name).await?.unwrap_or_default();
-        let mut ends = Vec::new();
-        for channel in self.channels_of(&group) {
-            ends.push(self.last_record(channel));
-        }
-        let after = try_join_all(ends).await?;
+        let after = self.last_records_here(&group).await?;
         let request = pb::FollowRequest {
             topology: topology.to_bytes(),
             group: name.to_owned(),
@@ -98,19 +107,25 @@ impl Region {
         diverged: &Fork,
     ) -> Result<bool, Failure> {
         let primary = self.fence.peer(topology, group.primary)?;
+        let sent = Sent::new(group, diverged.term, diverged.primary);
         let mut fork = diverged.clone();
         for channel in self.channels_of(group) {
             let Some(position) = fork.positions.get_mut(&channel) else {
                 continue;
             };
+            let start = sent.start(&*self.meta, channel).await?;
+            // A trimmed record counts as different if this site can't have sent it.
+            let is_unsent = |lsn| start.is_some_and(|start| start.after.0 < lsn);
             let mut same = 0_u64;
             let mut other = self.log_end(channel).await?.0.min(position.0);
-            if !self.differs(&primary, channel, other).await? {
+            let differs = self.differs(&primary, channel, other).await?;
+            if !differs.unwrap_or(is_unsent(other)) {
                 continue;
             }
             while other - same > 1 {
                 let middle = same.midpoint(other);
-                if self.differs(&primary, channel, middle).await? {
+                let differs = self.differs(&primary, channel, middle).await?;
+                if differs.unwrap_or(is_unsent(middle)) {
                     other = middle;
                 } else {
                     same = middle;
@@ -130,11 +145,16 @@ impl Region {
         store(&self.catalog, group, next).await.map(|_| true)
     }
 
-    /// Whether both sites still have a record at this position, and not the same one.
-    async fn differs(&self, peer: &Peer, channel: ChannelId, lsn: u64) -> Result<bool, Failure> {
+    /// Whether the sites have different records at this position; `None` if one of them has none.
+    async fn differs(
+        &self,
+        peer: &Peer,
+        channel: ChannelId,
+        lsn: u64,
+    ) -> Result<Option<bool>, Failure> {
         let comparing = async {
             let Some(ours) = self.digest_of_record(channel, Lsn(lsn)).await? else {
-                return Ok(false);
+                return Ok(None);
             };
             let request = pb::ReadRecordsRequest {
                 channel: channel.0,
@@ -143,15 +163,10 @@ impl Region {
             };
             let mut client = peer.client();
             let theirs = peer.answer(HOLD_MAX, client.read_records(request)).await?;
-            Ok::<_, Failure>(
-                theirs
-                    .payloads
-                    .first()
-                    .is_some_and(|it| Digest::of(it) != ours),
-            )
+            Ok::<_, Failure>(theirs.payloads.first().map(|it| Digest::of(it) != ours))
         };
         match comparing.await {
-            Err(gone) if matches!(gone.code, Code::SnapshotTooOld | Code::Corrupt) => Ok(false),
+            Err(gone) if matches!(gone.code, Code::SnapshotTooOld | Code::Corrupt) => Ok(None),
             compared => compared,
         }
     }

@@ -419,7 +419,8 @@ impl Session<'_> {
 }
 
 impl Destination for Session<'_> {
-    /// The bucket has only this server's history, in which no name is used twice. The size shows damage.
+    /// The bucket has only this server's history, in which no name is used twice, except
+    /// [across a seeding](super::stale). The size shows damage.
     fn has<'a>(&'a self, object: &'a ObjectInfo) -> BoxFuture<'a, Result<bool, Failure>> {
         Box::pin(async move { Ok(self.second.size(&object.path).await? == Some(object.size)) })
     }

@@ -63,17 +63,24 @@ impl Feed {
         let Changes { revision, events } = change.ok_or_else(ended)??;
         let mut keys = Vec::new();
         let mut is_awaited = false;
+        let mut has_new_owner = false;
         for event in events {
             if is_sent(&event.key) {
                 let key = event.key;
                 let value = event.value;
                 keys.push(pb::ReplicatedKey { key, value });
+            } else if watch.watermark.is_start(&event.key) {
+                has_new_owner = true;
             } else if event.key == BARRIER {
                 is_awaited = true;
             } else if let Some(value) = event.value.filter(|_| event.key == keys::TOPOLOGY) {
                 is_awaited = true;
                 self.send(Body::Topology(value)).await?;
             }
+        }
+        if has_new_owner {
+            // The site gets that owner's records too, so they must not count as lost ones.
+            watch.watermark.advance().await;
         }
         if keys.iter().any(|it| it.key.starts_with(keys::IMPORTS)) {
             // Send the log ends first, so that the standby site can tell when it has the rows that

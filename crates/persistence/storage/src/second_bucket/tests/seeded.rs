@@ -89,3 +89,21 @@ async fn no_base_names_a_manifest_that_a_failover_has_lost_before_its_turn() {
         assert_eq!(world.has(&file).await, !is_lost);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_file_of_an_abandoned_history_is_replaced_although_it_has_the_right_size() {
+    let world = World::new("ours", bucket()).await;
+    let books = world.create("books").await;
+    world.write(false).await;
+    let file = world.flush(books).await;
+    let second = world.second();
+    let abandoned = Bytes::from_static(b"lost");
+    second.put_named(file.as_str(), abandoned).await.unwrap();
+
+    let present = world.parts.meta.range("").await.unwrap();
+    let session = world.session(State::new(None));
+    Box::pin(session.replace_stale(&Files::default(), &present))
+        .await
+        .unwrap();
+    assert_eq!(second.get_named(file.as_str()).await.unwrap(), "rows");
+}
