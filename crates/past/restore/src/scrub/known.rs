@@ -3,7 +3,8 @@
 
 use std::{collections::BTreeSet, sync::atomic::Ordering::Relaxed, time::Duration};
 
-use holdfast_node_api::coordinator::{ScrubReport, ScrubRequest};
+use futures::future::try_join_all;
+use holdfast_node_api::coordinator::{ScrubFinding, ScrubReport, ScrubRequest};
 use holdfast_types::{Code, Failure};
 
 use super::Pass;
@@ -11,7 +12,7 @@ use crate::RestoreService;
 
 impl RestoreService {
     /// Reports the damage that is known. Lists the files of all collections first, unless a pass
-    /// that began within `age_max` has done so.
+    /// that began within `age_max` has done so. With a new listing, it also checks the mirror and the archive.
     pub(super) async fn known_damage(&self, age_max: Duration) -> Result<ScrubReport, Failure> {
         let scrubber = &self.scrubber;
         let Some(parts) = scrubber.parts.lock().clone() else {
@@ -22,6 +23,7 @@ impl RestoreService {
         let since = clock.monotonic().saturating_sub(age_max);
         let is_outdated = || scrubber.listed.lock().is_none_or(|began| began < since);
         let mut unchecked = Vec::new();
+        let mut for_start = Vec::new();
         if is_outdated() {
             let _turn = scrubber.listing.lock().await;
             if is_outdated() {
@@ -31,12 +33,20 @@ impl RestoreService {
                 };
                 let mut pass = Pass::new(self, request);
                 pass.reads_new = false;
-                unchecked = pass.run().await.unchecked;
+                let (listed, checked) = tokio::join!(pass.run(), Box::pin(self.damage_for_start()));
+                unchecked = listed.unchecked;
+                match checked {
+                    Ok(found) => for_start = found,
+                    Err(failure) => {
+                        unchecked.push(format!("the schemas and the archive: {failure}"));
+                    }
+                }
             }
         }
         // A lost folder has very many findings, and one for each collection says enough.
         let mut seen = BTreeSet::new();
         let mut findings = parts.findings.in_store();
+        findings.append(&mut for_start);
         findings.retain(|it| seen.insert(it.collections.clone()));
         let listed = *scrubber.listed.lock();
         let listed_ago = listed.map(|began| clock.monotonic().saturating_sub(began));
@@ -47,5 +57,22 @@ impl RestoreService {
             verified_ms: scrubber.clean_ms.load(Relaxed),
             ..ScrubReport::default()
         })
+    }
+
+    /// What the store lacks of the definitions and the unflushed records. A running process does not
+    /// read them, so their loss would show only at a start without the metadata or the log.
+    async fn damage_for_start(&self) -> Result<Vec<ScrubFinding>, Failure> {
+        let pass = Pass::new(self, ScrubRequest::default());
+        let (timeline, present) = pass.present_definitions().await?;
+        let mut damaged = pass.check_mirror(&pass.first, timeline, &present).await?;
+        let channels = self.parts.channels.now().into_iter();
+        let checks = Vec::from_iter(channels.map(|it| pass.check_unflushed(it)));
+        damaged.extend(try_join_all(checks).await?.into_iter().flatten());
+        let findings = damaged.into_iter().map(|(object, problem)| ScrubFinding {
+            object,
+            problem,
+            ..ScrubFinding::default()
+        });
+        Ok(findings.collect())
     }
 }
