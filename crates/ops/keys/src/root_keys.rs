@@ -84,7 +84,7 @@ pub(crate) struct RootKeys {
 }
 
 /// What keeps a root key.
-enum Keeper<'k> {
+enum KeyStore<'k> {
     Files(&'k KeyFiles),
     Service(&'k dyn Provider),
 }
@@ -117,12 +117,12 @@ impl RootKeys {
         keyring: KeyringId,
         key: &SecretKey,
     ) -> Result<Wrapping, RootKeyError> {
-        let (ciphertext, fingerprint) = match self.keeper(root_key)? {
-            (Keeper::Files(files), name) => {
+        let (ciphertext, fingerprint) = match self.key_store(root_key)? {
+            (KeyStore::Files(files), name) => {
                 let (ciphertext, used) = ask(root_key, files.encrypt(name, keyring, key)).await?;
                 (ciphertext, Some(used))
             }
-            (Keeper::Service(service), name) => (
+            (KeyStore::Service(service), name) => (
                 ask(root_key, service.encrypt(name, keyring, key)).await?,
                 None,
             ),
@@ -147,13 +147,13 @@ impl RootKeys {
         wrapping: &Wrapping,
     ) -> Result<SecretKey, RootKeyError> {
         let root_key = &wrapping.root_key;
-        let keeper = self.keeper(root_key);
-        match keeper.map_err(|error| error.needing(wrapping.fingerprint))? {
-            (Keeper::Files(files), name) => {
+        let key_store = self.key_store(root_key);
+        match key_store.map_err(|error| error.needing(wrapping.fingerprint))? {
+            (KeyStore::Files(files), name) => {
                 let (key, _) = ask(root_key, files.decrypt(name, keyring, wrapping)).await?;
                 Ok(key)
             }
-            (Keeper::Service(service), name) => {
+            (KeyStore::Service(service), name) => {
                 let decrypting = service.decrypt(name, keyring, &wrapping.ciphertext);
                 ask(root_key, decrypting).await
             }
@@ -166,8 +166,8 @@ impl RootKeys {
         keyring: KeyringId,
         wrapping: &Wrapping,
     ) -> Option<Fingerprint> {
-        let keeper = self.keeper(&wrapping.root_key);
-        let (None, Ok((Keeper::Files(files), name))) = (wrapping.fingerprint, keeper) else {
+        let key_store = self.key_store(&wrapping.root_key);
+        let (None, Ok((KeyStore::Files(files), name))) = (wrapping.fingerprint, key_store) else {
             return wrapping.fingerprint;
         };
         let decrypting = timeout(ANSWER_TIMEOUT, files.decrypt(name, keyring, wrapping));
@@ -184,11 +184,14 @@ impl RootKeys {
         listed.unwrap_or_default()
     }
 
-    fn keeper<'n>(&self, root_key: &'n str) -> Result<(Keeper<'_>, &'n str), RootKeyError> {
+    fn key_store<'n>(&self, root_key: &'n str) -> Result<(KeyStore<'_>, &'n str), RootKeyError> {
         let (provider, name) = root_key.split_once('/').unwrap_or((root_key, ""));
         let found = match provider {
-            FILE => self.files.as_ref().map(Keeper::Files),
-            _ => self.services.get(provider).map(|it| Keeper::Service(&**it)),
+            FILE => self.files.as_ref().map(KeyStore::Files),
+            _ => self
+                .services
+                .get(provider)
+                .map(|it| KeyStore::Service(&**it)),
         };
         let problem = match (found, provider) {
             (Some(found), _) if provider == AWS_KMS || is_simple_name(name) => {

@@ -12,8 +12,6 @@
 
 mod backlog;
 mod cleanup;
-#[cfg(test)]
-mod replay_tests;
 mod restore;
 
 use std::{sync::Arc, time::Duration};
@@ -250,3 +248,6 @@ impl Archiver {
 mod testing;
 #[cfg(test)]
 mod tests;
+
+#[cfg(test)]
+mod replay_tests;
