@@ -115,7 +115,9 @@ pub(crate) fn check(
             with_type("float_vector"),
             with_type("json")
         );
-        match column.vector_path.as_deref().filter(|_| !has_dense_vectors) {
+        // The values of a sparse vector are a long list of floats too, but they are searchable.
+        let lacks_vectors = !has_dense_vectors && !field.data_type.is_vector();
+        match column.vector_path.as_deref().filter(|_| lacks_vectors) {
             Some("") => bail!(
                 "column {name:?} has texts that look like vectors. Decide with {} or {}",
                 with_type("float_vector"),
