@@ -92,6 +92,12 @@ drill-bench *flags:
 bench-index *flags:
     python3 benches/ann/run.py {{flags}}
 
+# Measure the recall and cost of default searches on real sets: just bench-recall --keep FOLDER --data words cost
+bench-recall *flags:
+    cargo build --release --bin holdfast
+    .venv/bin/pip install --quiet -r benches/recall/requirements.txt
+    .venv/bin/python benches/recall --bin target/release/holdfast {{flags}}
+
 # Measure full-text search beside tantivy: just bench-text --documents 500000
 bench-text *flags:
     cargo run --release --manifest-path benches/text/Cargo.toml --target-dir target/text -- {{flags}}

@@ -27,7 +27,7 @@ import numpy as np
 import numpy.typing as npt
 from pymilvus import DataType, MilvusClient
 
-sys.path += [str(Path(__file__).resolve().parents[1] / folder) for folder in ("tests/e2e/support", "benches/ann")]
+sys.path.append(str(Path(__file__).resolve().parents[1] / "tests/e2e/support"))
 
 import sets
 from server import PROJECT, Server, wait_until
@@ -153,7 +153,7 @@ def report(builds: list[Build]) -> str:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--bin", action="append", required=True, metavar="NAME=PATH", help="may be repeated")
-    parser.add_argument("--data", type=Path, help="a folder with base_f16.npy and query_f32.npy (synthetic vectors)")
+    parser.add_argument("--data", type=Path, help=f"{sets.DATA_HELP}; by default synthetic vectors")
     parser.add_argument("--rows", type=int, default=80_000)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--embed", action="store_true", help="also embed texts; each server downloads the model")

@@ -40,7 +40,7 @@ from pymilvus.client.utils import check_status
 from pymilvus.grpc_gen import milvus_pb2
 
 HERE = Path(__file__).resolve().parent
-sys.path[:0] = [str(HERE / "ann"), str(HERE.parent / "tests/e2e/support")]
+sys.path.insert(0, str(HERE.parent / "tests/e2e/support"))
 
 import bulk  # noqa: E402 - found by the line above
 import sets  # noqa: E402

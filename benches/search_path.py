@@ -29,7 +29,7 @@ import grpc
 import numpy as np
 from pymilvus import DataType, MilvusClient
 
-sys.path += [str(Path(__file__).resolve().parents[1] / folder) for folder in ("tests/e2e/support", "benches/ann")]
+sys.path.append(str(Path(__file__).resolve().parents[1] / "tests/e2e/support"))
 
 import sets
 from build_kind import require_release_build

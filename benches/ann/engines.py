@@ -4,7 +4,7 @@
     PROGRAM serve SET INDEX METRIC DIM M EF_CONSTRUCTION    opens it, then answers each line of standard input
 
 A line to a server is `EF TOP_K FILTER`: search every query of the set with this effort, under one of
-`sets.FILTERS`. All answers are JSON, one per line:
+`set_files.FILTERS`. All answers are JSON, one per line:
 
     build                      {"cpu_seconds": 4.2}
     serve, once it is ready    {"memory_mib": 37.0}, and "rows_mib" if the full vectors come on top
@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
-from sets import TOP_K, VectorSet
+from set_files import TOP_K, VectorSet
 
 HERE = Path(__file__).resolve().parent
 PROJECT = HERE.parents[1]

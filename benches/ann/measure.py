@@ -9,7 +9,7 @@ import statistics
 from typing import Any
 
 from engines import Engine, Failed, Server, build
-from sets import VectorSet
+from set_files import VectorSet
 
 #: Efforts that are tried, until recall is above the last target.
 EFFORTS = (10, 12, 14, 17, 20, 24, 28, 34, 40, 48, 57, 68, 80, 96, 113, 135, 160, 190, 226, 320, 452, 640)

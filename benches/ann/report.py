@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from measure import TARGETS, at_recall
-from sets import TOP_K, VectorSet
+from set_files import TOP_K, VectorSet
 
 #: The engine to which the others are compared.
 BASE = "hnswlib"

@@ -1,9 +1,9 @@
 """Measures Holdfast's vector index beside other engines: speed at equal recall, filters, building, memory.
 
-    python benches/ann/run.py --data FOLDER [--rows N] [--sets real,synthetic] [--engines holdfast-fast] [--threads 2]
+    python benches/ann/run.py --data SET [--rows N] [--sets real,synthetic] [--engines holdfast-fast] [--threads 2]
 
 The first run installs the peers into an environment of its own below --work, which takes some minutes and a C++
-compiler. FOLDER has `base_f16.npy` and `query_f32.npy`: vectors saved with numpy.save, one per row.
+compiler. The set `real` is what --data names; see benches/sets.py.
 
 All engines search one query at a time on one thread, and report the CPU time of their own process, so that
 other programs on the machine count little. They take turns: each round searches with every engine. Trust the ratios,
@@ -26,6 +26,7 @@ from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
 PROJECT = HERE.parents[1]
+sys.path.append(str(HERE.parent))
 
 
 def enter_environment(work: Path) -> None:
@@ -51,7 +52,7 @@ def names(text: str) -> list[str]:
 def parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument(
-        "--data", type=Path, default=PROJECT.parent / "shared" / "data", help="folder with your vectors"
+        "--data", type=Path, default=Path("words"), help="a folder, a .npy file or a public set (words)"
     )
     parser.add_argument("--sets", type=names, default=["real", "synthetic"], help="sets to measure: real,synthetic")
     parser.add_argument("--engines", type=names, help="engines to measure (all); hnswlib always takes part")
@@ -76,11 +77,12 @@ def main() -> int:
     import measure
     import report
     import scaling
+    import set_files
     import sets
 
-    options.filters = options.filters or list(sets.FILTERS)
-    if unknown := {*options.filters} - {*sets.FILTERS}:
-        raise SystemExit(f"--filters: {', '.join(sorted(unknown))}: the filters are {', '.join(sets.FILTERS)}")
+    options.filters = options.filters or list(set_files.FILTERS)
+    if unknown := {*options.filters} - {*set_files.FILTERS}:
+        raise SystemExit(f"--filters: {', '.join(sorted(unknown))}: the filters are {', '.join(set_files.FILTERS)}")
     wanted = {*(options.engines or engines.NAMES), "hnswlib"}
     if unknown := wanted - {*engines.NAMES}:
         raise SystemExit(f"--engines: {', '.join(sorted(unknown))}: the engines are {', '.join(engines.NAMES)}")
@@ -90,12 +92,13 @@ def main() -> int:
     results = {}
     for name in options.sets:
         if name == "real":
-            vectors, metric = sets.real(options.data, options.rows, options.queries), "ip"
+            real = sets.load(options.data, options.rows, options.queries)
+            name, vectors, metric = real.name, (real.rows, real.queries), "l2" if real.metric == "L2" else "ip"
         elif name == "synthetic":
             vectors, metric = sets.synthetic(options.rows, options.queries), "l2"
         else:
             raise SystemExit(f"--sets: {name}: the sets are real and synthetic")
-        data = sets.prepare(options.work / f"{name}-{len(vectors[0])}", *vectors, metric)
+        data = set_files.prepare(options.work / f"{name}-{len(vectors[0])}", *vectors, metric)
         if options.threads:
             print(scaling.table([e for e in chosen if e.name.startswith("holdfast")], data, options), flush=True)
             continue

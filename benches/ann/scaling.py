@@ -11,7 +11,7 @@ import tempfile
 from pathlib import Path
 
 from engines import Engine
-from sets import TOP_K, VectorSet
+from set_files import TOP_K, VectorSet
 
 EFFORT = 64
 #: Times that all queries are searched in a round.

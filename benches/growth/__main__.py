@@ -19,7 +19,7 @@ import tempfile
 from pathlib import Path
 
 PROJECT = Path(__file__).resolve().parents[2]
-sys.path += [str(PROJECT / folder) for folder in ("benches/limits", "benches/ann", "tests/e2e/support")]
+sys.path += [str(PROJECT / folder) for folder in ("benches/limits", "tests/e2e/support", "benches")]
 # Idle threads of NumPy would spin on the server's cores.
 os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
 
@@ -54,7 +54,7 @@ def parse() -> argparse.Namespace:
     add = parser.add_argument
     add("parts", nargs="*", metavar="PART", help="only these parts")
     add("--bin", type=Path, help="the holdfast binary (default: the newest build)")
-    add("--data", type=Path, required=True, help="a folder with base_f16.npy and query_f32.npy")
+    add("--data", type=Path, required=True, help="a folder, a .npy file or a public set; see benches/sets.py")
     add("--keep", type=Path, help="keep the loaded rows here, and reuse them whatever --bin, --data and --set are")
     add("--out", type=Path, help="the folder for the results (default: target/growth/small, or defaults)")
     add("--set", type=setting, action="append", default=[], metavar="NAME=VALUE", help="a setting of all servers")

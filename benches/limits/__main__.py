@@ -90,7 +90,7 @@ def main() -> int:
     growth.add_argument("--rows", type=int, help="how many rows; where there are two sizes, the larger")
     growth.add_argument("--seconds", type=int, help="the pause after a load, and the length of steady_inserts")
     growth.add_argument("--container-mib", type=int, help="memory or cache (default: 2,048 at the full size)")
-    growth.add_argument("--data", type=Path, help="a folder with real embeddings, for the small cases")
+    growth.add_argument("--data", type=Path, help="real vectors for the small cases; see benches/sets.py")
     growth.add_argument("--index", default="AUTOINDEX", help="the index type")
     growth.add_argument("--search-params", type=json.loads, default={}, help="""like '{"ef": 100}'""")
     growth.add_argument("--keep", type=Path, help="keep the rows of the cases with a million or more for later runs")

@@ -21,7 +21,7 @@ from container import MIB, Container
 from pymilvus import MilvusClient
 from setup import Finding, Setup, at_most, case, target
 
-sys.path.append(str(Path(__file__).resolve().parents[1] / "ann"))
+sys.path += [str(Path(__file__).resolve().parents[1] / folder) for folder in (".", "ann")]
 
 import bulk
 import sets

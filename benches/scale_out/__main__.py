@@ -15,7 +15,7 @@ import sys
 from pathlib import Path
 
 PROJECT = Path(__file__).resolve().parents[2]
-sys.path += [str(PROJECT / folder) for folder in ("tests/e2e/support", "benches/ann", "benches/servers")]
+sys.path += [str(PROJECT / folder) for folder in ("tests/e2e/support", "benches/servers", "benches")]
 
 import sets  # noqa: E402 - found by the line above
 from build_kind import require_release_build  # noqa: E402
@@ -29,7 +29,7 @@ def main() -> None:
     option("cases", nargs="*", help=f"of {', '.join(CASES)}; by default all")
     option("--bin", type=Path, required=True)
     option("--baseline", type=Path, help="another binary, with which the idle cluster is compared")
-    option("--data", type=Path, help="a folder with base_f16.npy and query_f32.npy; by default synthetic vectors")
+    option("--data", type=Path, help=f"{sets.DATA_HELP}; by default synthetic vectors")
     option("--rows", type=int, default=80_000, help="rows that are searched")
     option("--import-rows", type=int, default=80_000, help="rows that are imported, at most --rows")
     option("--nodes", type=int, nargs="+", default=[1, 2, 4, 8], help="numbers of query-nodes, and of stream-nodes")

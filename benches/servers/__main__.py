@@ -6,7 +6,7 @@ Servers: Redis, Milvus, and PostgreSQL with pgvector. Libraries: Qdrant Edge, zv
     python3 benches/servers --bin before=PATH --bin after=PATH --peers none single batch
 
 The first run installs the peers below --work and has them index the rows; later runs with the same rows reuse that.
-FOLDER has `base_f16.npy` and `query_f32.npy`: vectors saved with numpy.save, one per row. All servers and clients run
+--data names a folder, a .npy file or a public set, as benches/sets.py describes them. All servers and clients run
 in a network namespace that has only loopback. Tables, all figures as JSON, and a plot go to --out.
 
 Cases: single, fields, batch, limit-100, filter-10, filter-1, exact, vectors, strong, ping, throughput, inserts.
@@ -82,7 +82,7 @@ def parse() -> argparse.Namespace:
     add("--peers", type=peers, default=DEFAULT_PEERS, help=f"some of {','.join(DEFAULT_PEERS)} (all), or none")
     add("--redis", type=Path, metavar="PATH", help="the server of Redis 8 (from conda-forge)")
     add("--postgres", type=Path, metavar="FOLDER", help="the programs of a PostgreSQL with pgvector (from conda-forge)")
-    add("--data", type=Path, metavar="FOLDER", help="your vectors (100,000 synthetic ones)")
+    add("--data", type=Path, metavar="SET", help="real vectors (100,000 synthetic ones)")
     add(
         "--hard",
         action="append",

@@ -10,7 +10,7 @@ from typing import Any
 
 import numpy as np
 
-sys.path += [str(Path(__file__).resolve().parents[1] / folder) for folder in (".", "ann")]
+sys.path.append(str(Path(__file__).resolve().parents[1]))
 
 import hard_data
 import sets
@@ -56,19 +56,15 @@ class Search:
 class Workload:
     """Vectors of length one: `rows` that are indexed, then those that are inserted during searches."""
 
-    def __init__(self, folder: Path | None, rows: int | None, queries: int, later: int, hard: list[str]):
+    def __init__(self, data: Path | None, rows: int | None, queries: int, later: int, hard: list[str]):
         if "dimension" in hard:
             vectors = hard_data.unit(hard_data.slow_spectrum((rows or 60_000) + queries))
             self.queries, base = vectors[:queries], vectors[queries:]
-        elif folder:
-            if not all((folder / name).is_file() for name in ("base_f16.npy", "query_f32.npy")):
-                raise SystemExit(
-                    f"--data: save your vectors with numpy.save as base_f16.npy and query_f32.npy in {folder}"
-                )
-            base, self.queries = sets.real(folder, rows, queries)
+        elif data:
+            base, self.queries = sets.real(data, rows, queries)
         else:
             base, self.queries = map(hard_data.unit, sets.synthetic(rows or 100_000, queries, 384))
-        self.source = "embeddings" if folder else "synthetic vectors"
+        self.source = "real vectors" if data else "synthetic vectors"
         if hard:
             self.source += f" (hard: {', '.join(hard)})"
         if "queries" in hard:

@@ -48,59 +48,6 @@ class VectorSet:
         return float(matches.mean())
 
 
-def real(folder: Path, rows: int | None, queries: int) -> tuple[np.ndarray, np.ndarray]:
-    """Embeddings from `base_f16.npy` and `query_f32.npy`, normalised."""
-    missing = [name for name in ("base_f16.npy", "query_f32.npy") if not (folder / name).is_file()]
-    if missing:
-        raise SystemExit(
-            f"{folder} has no {' and no '.join(missing)}: save your vectors there with numpy.save, or measure "
-            "the synthetic set alone with --sets synthetic"
-        )
-    base = np.load(folder / "base_f16.npy", mmap_mode="r")[:rows].astype(np.float32)
-    asked = np.load(folder / "query_f32.npy", mmap_mode="r")[:queries].astype(np.float32)
-    for array in (base, asked):
-        array /= np.maximum(np.linalg.norm(array, axis=1, keepdims=True), 1e-30)
-    return base, asked
-
-
-class Clusters:
-    """Clusters of uneven size. Each spreads along 24 directions of its own, so the set is locally of low dimension,
-    as embeddings are."""
-
-    SPREAD = 24
-
-    def __init__(self, random: np.random.Generator, rows: int, dim: int):
-        self.count = count = max(rows // 250, 1)
-        self.centres = random.standard_normal((count, 32), np.float32) @ random.standard_normal((32, dim), np.float32)
-        self.shared = random.standard_normal((64, dim), np.float32)
-        self.directions = np.stack([random.permutation(64)[: self.SPREAD] for _ in range(count)])
-        self._random = random
-
-    def members(self, rows: int) -> np.ndarray:
-        """The cluster of each of these rows."""
-        weights = 1 / (np.arange(self.count) + 50.0)
-        return self._random.choice(self.count, rows, p=weights / weights.sum())
-
-    def offsets(self, rows: int) -> np.ndarray:
-        """How far each of these rows lies from its centre, along the directions of its cluster."""
-        scales = np.geomspace(1, 0.2, self.SPREAD, dtype=np.float32)
-        return self._random.standard_normal((rows, self.SPREAD), np.float32) * scales
-
-
-def synthetic(rows: int, queries: int, dim: int = 128) -> tuple[np.ndarray, np.ndarray]:
-    """Rows and queries from the same `Clusters`."""
-    random = np.random.default_rng(7)
-    clusters = Clusters(random, rows, dim)
-    members = clusters.members(rows + queries)
-    vectors = np.empty((rows + queries, dim), np.float32)
-    for cluster in range(clusters.count):
-        here = np.flatnonzero(members == cluster)
-        inner = clusters.offsets(len(here))
-        noise = random.standard_normal((len(here), dim), np.float32) * np.float32(0.2)
-        vectors[here] = 0.5 * clusters.centres[cluster] + inner @ clusters.shared[clusters.directions[cluster]] + noise
-    return vectors[:rows], vectors[rows:]
-
-
 def prepare(folder: Path, base: np.ndarray, queries: np.ndarray, metric: str) -> VectorSet:
     """Writes a set with filters and exact answers, unless it is there already."""
     described = {"rows": len(base), "queries": len(queries), "dim": base.shape[1], "metric": metric}

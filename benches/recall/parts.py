@@ -1,0 +1,248 @@
+"""The parts of the benchmark. Each measures one set, and adds to its results."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import functools
+from collections.abc import Callable
+from typing import TypeVar
+
+import numpy as np
+from peers import RECALL_MAX, Peer
+from searches import TURN, Application, Params, Point, Searcher, fresh, in_turns
+from stored import COLLECTION, Stored
+from workloads import FILTERS, KINDS, OWN
+
+T = TypeVar("T")
+
+DEFAULT_TARGET = 0.98
+#: The plot has these targets besides those of `--targets`.
+PLOTTED_TARGETS = (0.9, 0.99)
+#: The property with which a collection never searches with less effort than at the start.
+CAUTIOUS = {"search.effort": "cautious"}
+#: The server has this many queries to find its effort, and this many to recover from a change.
+LEARNING, RECOVERY = 2_000, 1_000
+#: The recall of so many queries in a row may be `DIP` below the target during a change, and otherwise `TOLERANCE`.
+WINDOW, DIP, TOLERANCE = 200, 0.05, 0.01
+#: A search may cost so many times as much as the best fixed effort, as Faiss's lists, and as with a tenth of the rows.
+OVER_FIXED, OVER_LISTS, OVER_TENTH = 1.5, 0.5, 3.0
+
+TARGETS, CAUTIOUS_DEFAULT, FIXED = "recall targets", "cautious default", "fixed efforts"
+
+
+@dataclasses.dataclass(frozen=True)
+class Ratio:
+    """The cost of a search over that of another. `value` is `None` if the other does not reach the target."""
+
+    what: str
+    value: float | None
+    most: float | None
+
+
+@dataclasses.dataclass(frozen=True)
+class Check:
+    """A recall, and the least that it may be."""
+
+    what: str
+    recall: float
+    least: float
+
+    @property
+    def holds(self) -> bool:
+        return self.recall >= self.least - 1e-9
+
+
+@dataclasses.dataclass
+class Results:
+    """All that was measured on one set."""
+
+    title: str
+    #: The points of the plot, by series.
+    series: dict[str, list[Point]] = dataclasses.field(default_factory=dict)
+    ratios: list[Ratio] = dataclasses.field(default_factory=list)
+    checks: list[Check] = dataclasses.field(default_factory=list)
+
+
+def cost(stored: Stored, results: Results) -> None:
+    """CPU time and recall of targets, fixed efforts and peers."""
+    options, own = stored.options, stored.workload(OWN)
+    numbers = np.arange(len(own.queries))
+    results.series = {TARGETS: [], CAUTIOUS_DEFAULT: [], FIXED: []}
+    efforts: list[tuple[Params, float]] = []
+    with fresh(stored) as application:
+        for params in _efforts(stored):
+            point = _measured(application, stored, _label(params), params)
+            results.series[FIXED].append(point)
+            efforts.append((params, point.recall))
+            if point.recall >= max(RECALL_MAX, *options.targets):
+                break
+    with fresh(stored) as application:
+        application.client.alter_collection_properties(COLLECTION, CAUTIOUS)
+        application.recalls(own, own.stream(LEARNING), {})
+        results.series[CAUTIOUS_DEFAULT].append(_measured(application, stored, "cautious", {}))
+
+    # Faiss's lists gain much from batches, because a list is then read once for several queries.
+    peers = {name: Peer(name, stored) for name in options.peers}
+    lines = {name: (peer, 1) for name, peer in peers.items()}
+    if "faiss-ivf" in peers and options.batch > 1:
+        lines["faiss-ivf in batches"] = (peers["faiss-ivf"], options.batch)
+    for name, (peer, batch) in lines.items():
+        timed = in_turns({setting: peer.searcher(setting, batch) for setting in peer.settings}, numbers[: 3 * TURN])
+        results.series[name] = [dataclasses.replace(point, recall=peer.settings[point.label]) for point in timed]
+
+    for target in sorted({*options.targets, *PLOTTED_TARGETS}):
+        params = _params(target)
+        with fresh(stored) as application:
+            _check_start(results, f"{_name(target)}, own queries", _learn(application, stored, OWN, target), target)
+            rivals: dict[str, list[Searcher]] = {}
+            if target in options.targets:
+                rivals["the best fixed effort"] = [application.searcher(own, p) for p in _around(efforts, target)]
+                for name, (peer, batch) in lines.items():
+                    rivals[name] = [peer.searcher(s, batch) for s in _around(list(peer.settings.items()), target)]
+            searchers = {f"{name} {n}": search for name, pair in rivals.items() for n, search in enumerate(pair)}
+            point, *others = in_turns({_name(target): application.searcher(own, params)} | searchers, numbers)
+            results.series[TARGETS].append(application.explain(own, params, point))
+        results.checks.append(Check(f"{_name(target)}, own queries: while timed", point.recall, target - TOLERANCE))
+        for name, pair in rivals.items():
+            ms, others = _ms_at(others[: len(pair)], target), others[len(pair) :]
+            most = {"the best fixed effort": OVER_FIXED, "faiss-ivf": OVER_LISTS}.get(name)
+            results.ratios.append(Ratio(f"{_name(target)} over {name}", ms and point.mean_ms / ms, most))
+
+
+def start(stored: Stored, results: Results) -> None:
+    """Recall from the first query on, with each filter and with the hardest kind of queries."""
+    target = stored.options.targets[0]
+    for name in (*FILTERS, _extremes(stored)[1]):
+        with fresh(stored) as application:
+            _check_start(results, f"{_name(target)}, {name}", _learn(application, stored, name, target), target)
+
+
+def change(stored: Stored, results: Results) -> None:
+    """Recall when the queries change from the easiest kind to the hardest."""
+    easiest, hardest = _extremes(stored)
+    hard = stored.workload(hardest)
+    for target in stored.options.targets:
+        with fresh(stored) as application:
+            before = _learn(application, stored, easiest, target)
+            after = application.recalls(hard, hard.stream(2 * RECOVERY), _params(target))
+        windows = np.convolve(np.concatenate([before, after]), np.ones(WINDOW) / WINDOW, "valid")
+        what = f"{_name(target)}, from {easiest} to {hardest}"
+        results.checks += [
+            Check(f"{what}: the worst {WINDOW}", float(windows.min()), target - DIP),
+            Check(f"{what}: after {RECOVERY:,}", float(after[RECOVERY:].mean()), target - TOLERANCE),
+        ]
+
+
+def applications(stored: Stored, results: Results) -> None:
+    """Recall of two applications. One sends three of the easiest queries for each of the other's hardest."""
+    easy, hard = map(stored.workload, _extremes(stored))
+    rounds = list(zip(easy.stream(3 * RECOVERY).reshape(-1, 3), hard.stream(RECOVERY).reshape(-1, 1), strict=True))
+    for target in stored.options.targets:
+        params = _params(target)
+        with fresh(stored) as first, contextlib.closing(Application(first.server, 1)) as second:
+            found = [(first.recalls(easy, e, params).mean(), second.recalls(hard, h, params)[0]) for e, h in rounds]
+        # The first half alone would profit from the cautious start.
+        halves = np.reshape(found, (2, -1, 2)).mean(axis=1)
+        for workload, recall in zip((easy, hard), halves.min(axis=0), strict=True):
+            what = f"{_name(target)}, two applications: {workload.name}, the worse half"
+            results.checks.append(Check(what, float(recall), target - TOLERANCE))
+
+
+def growth(stored: Stored, results: Results) -> None:
+    """The cost of a search over its cost with the first tenth of the rows."""
+    vectors, target = stored.vectors, stored.options.targets[0]
+    tenth = Stored(dataclasses.replace(vectors, rows=vectors.rows[: len(vectors.rows) // 10]), stored.options)
+    params, sizes = _params(target), {"a tenth of the rows": tenth, "all rows": stored}
+    for size in sizes.values():
+        size.load()
+    with contextlib.ExitStack() as stack:
+        running = {name: stack.enter_context(fresh(size)) for name, size in sizes.items()}
+        for name, size in sizes.items():
+            _learn(running[name], size, OWN, target)
+        searchers = {name: running[name].searcher(size.workload(OWN), params) for name, size in sizes.items()}
+        timed = in_turns(searchers, np.arange(len(vectors.queries)))
+        small, large = (running[p.label].explain(sizes[p.label].workload(OWN), params, p) for p in timed)
+    assert small.distances and large.distances
+    what = f"{_name(target)} over {len(tenth.vectors.rows):,} rows"
+    results.ratios.append(Ratio(what, large.mean_ms / small.mean_ms, OVER_TENTH))
+    results.ratios.append(Ratio(f"{what}, in distances", large.distances / small.distances, None))
+    results.checks += [Check(f"{_name(target)}, {p.label}", p.recall, target - TOLERANCE) for p in (small, large)]
+
+
+def load(stored: Stored, results: Results) -> None:
+    """Only fills --keep, with the indexed rows, the exact answers and the peers."""
+    stored.load()
+    for name in (*KINDS, *FILTERS):
+        stored.workload(name)
+    for name in stored.options.peers:
+        Peer(name, stored)
+
+
+PARTS: dict[str, Callable[[Stored, Results], None]] = {
+    part.__name__: part for part in (cost, start, change, applications, growth, load)
+}
+
+
+def _params(target: float) -> Params:
+    return {} if target == DEFAULT_TARGET else {"recall": target}
+
+
+def _name(target: float) -> str:
+    return "default" if target == DEFAULT_TARGET else str(target)
+
+
+def _label(params: Params) -> str:
+    return ", ".join(f"{key} {value:,}" for key, value in params.items())
+
+
+def _efforts(stored: Stored) -> list[Params]:
+    """Fixed efforts, each twice the one before, up to one that searches all rows."""
+    key, least = ("nprobe", 1) if stored.options.index.startswith("IVF") else ("ef", stored.options.limit)
+    return [{key: least << doublings} for doublings in range((len(stored.vectors.rows) // least).bit_length())]
+
+
+def _measured(application: Application, stored: Stored, label: str, params: Params) -> Point:
+    own = stored.workload(OWN)
+    (point,) = in_turns({label: application.searcher(own, params)}, np.arange(len(own.queries)))
+    return application.explain(own, params, point)
+
+
+def _learn(application: Application, stored: Stored, name: str, target: float) -> np.ndarray:
+    """Sends the queries from which the server may learn, and returns their recalls."""
+    workload = stored.workload(name)
+    return application.recalls(workload, workload.stream(LEARNING), _params(target))
+
+
+def _check_start(results: Results, what: str, recalls: np.ndarray, target: float) -> None:
+    """Checks the first queries, and the later ones in two halves. Short windows would fail by chance."""
+    results.checks.append(Check(f"{what}: the first {WINDOW}", float(recalls[:WINDOW].mean()), target - TOLERANCE))
+    worse = min(half.mean() for half in np.array_split(recalls[WINDOW:], 2))
+    results.checks.append(Check(f"{what}: the worse half of the next", float(worse), target - TOLERANCE))
+
+
+@functools.lru_cache(maxsize=1)
+def _extremes(stored: Stored) -> tuple[str, str]:
+    """The kinds of queries that have the highest and the lowest recall with a small fixed effort."""
+    with fresh(stored) as application:
+        searchers = {kind: application.searcher(stored.workload(kind), _efforts(stored)[1]) for kind in KINDS}
+        points = sorted(in_turns(searchers, stored.workload(OWN).stream(3 * TURN)), key=lambda point: point.recall)
+    return points[-1].label, points[0].label
+
+
+def _around(settings: list[tuple[T, float]], target: float) -> list[T]:
+    """Of settings with their recalls, the first that reaches the target and the one before it, if there are any."""
+    for position, (_, recall) in enumerate(settings):
+        if recall >= target:
+            return [setting for setting, _ in settings[max(position - 1, 0) : position + 1]]
+    return []
+
+
+def _ms_at(points: list[Point], target: float) -> float | None:
+    """The time at the target, between the points around it. Time and misses are interpolated by their logarithms."""
+    if not points:
+        return None
+    nines = -np.log(1.0001 - np.array([target, *(point.recall for point in points)]))
+    ms = np.exp(np.interp(nines[0], nines[1:], np.log([point.ms for point in points])))
+    # The higher effort is the cheaper one if it scans.
+    return min(float(ms), points[-1].ms)
