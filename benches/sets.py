@@ -67,8 +67,10 @@ def _matrix(path: Path) -> np.ndarray:
     remedy = "Save your vectors there with numpy.save, one in each row"
     try:
         matrix = np.load(path, mmap_mode="r")
-    except (OSError, ValueError, EOFError) as error:
-        raise SystemExit(f"--data: can't read {path}: {error}. {remedy}") from None
+    except OSError as error:
+        raise SystemExit(f"--data: can't read {path}: {error.strerror}. {remedy}") from None
+    except (ValueError, EOFError):
+        matrix = None
     if not isinstance(matrix, np.ndarray) or matrix.ndim != 2 or matrix.dtype.kind not in "iuf":
         raise SystemExit(f"--data: {path} is not a matrix of numbers. {remedy}")
     return matrix

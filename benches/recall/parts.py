@@ -20,7 +20,7 @@ DEFAULT_TARGET = 0.98
 #: The plot has these targets besides those of `--targets`.
 PLOTTED_TARGETS = (0.9, 0.99)
 #: The property with which a collection never searches with less effort than at the start.
-CAUTIOUS = {"search.effort": "cautious"}
+CAUTIOUS = {"search.lower_effort": "false"}
 #: The server has this many queries to find its effort, and this many to recover from a change.
 LEARNING, RECOVERY = 2_000, 1_000
 #: The recall of so many queries in a row may be `DIP` below the target during a change, and otherwise `TOLERANCE`.

@@ -116,9 +116,9 @@ class Stored:
                     note(f"WARNING: this server merges or indexes {self.folder} again, which counts as searching")
 
     def _link_or_copy(self, source: str, target: str) -> None:
-        """Links the files of segments and indexes, which never change, and copies the others."""
+        """Links the files of segments, indexes and the archive, which never change, and copies the others."""
         objects = self.folder / "data" / "objects"
-        is_immutable = any(Path(source).is_relative_to(objects / kind) for kind in ("data", "idx"))
+        is_immutable = any(Path(source).is_relative_to(objects / kind) for kind in ("data", "idx", "archive"))
         (os.link if is_immutable else shutil.copy2)(source, target)
 
     @contextlib.contextmanager
