@@ -9,10 +9,10 @@ from collections.abc import Callable
 from typing import TypeVar
 
 import numpy as np
-from peers import RECALL_MAX, Peer
+from peers import LISTS, RECALL_MAX, Peer
 from searches import TURN, Application, Params, Point, Searcher, fresh, in_turns
 from stored import COLLECTION, Stored
-from workloads import FILTERS, KINDS, OWN
+from workloads import FILTERS, KINDS, OWN, Workload
 
 T = TypeVar("T")
 
@@ -25,9 +25,11 @@ CAUTIOUS = {"search.lower_effort": "false"}
 LEARNING, RECOVERY = 2_000, 1_000
 #: The recall of so many queries in a row may be `DIP` below the target during a change, and otherwise `TOLERANCE`.
 WINDOW, DIP, TOLERANCE = 200, 0.05, 0.01
-#: A search may cost so many times as much as the best fixed effort, as Faiss's lists, and as with a tenth of the rows.
-OVER_FIXED, OVER_LISTS, OVER_TENTH = 1.5, 0.5, 3.0
+BEST_FIXED, TENTH = "the best fixed effort", "a tenth of the rows"
+#: A search should cost at most so many times as much as each of these.
+GOALS = {BEST_FIXED: 1.5, LISTS: 0.5, TENTH: 3.0}
 
+#: Holdfast's series in the plot.
 TARGETS, CAUTIOUS_DEFAULT, FIXED = "recall targets", "cautious default", "fixed efforts"
 
 
@@ -68,46 +70,40 @@ def cost(stored: Stored, results: Results) -> None:
     """CPU time and recall of targets, fixed efforts and peers."""
     options, own = stored.options, stored.workload(OWN)
     numbers = np.arange(len(own.queries))
-    results.series = {TARGETS: [], CAUTIOUS_DEFAULT: [], FIXED: []}
-    efforts: list[tuple[Params, float]] = []
+    results.series = {TARGETS: [], CAUTIOUS_DEFAULT: []}
     with fresh(stored) as application:
-        for params in _efforts(stored):
-            point = _measured(application, stored, _label(params), params)
-            results.series[FIXED].append(point)
-            efforts.append((params, point.recall))
-            if point.recall >= max(RECALL_MAX, *options.targets):
-                break
+        efforts = _sweep(application, stored)
+        timed = _curve([(_label(params), application.searcher(own, params), recall) for params, recall in efforts], own)
+        results.series[FIXED] = [application.explain(own, e[0], point) for e, point in zip(efforts, timed, strict=True)]
     with fresh(stored) as application:
         application.client.alter_collection_properties(COLLECTION, CAUTIOUS)
-        application.recalls(own, own.stream(LEARNING), {})
-        results.series[CAUTIOUS_DEFAULT].append(_measured(application, stored, "cautious", {}))
+        _learn(application, stored, OWN, DEFAULT_TARGET)
+        (point,) = in_turns({"cautious": application.searcher(own, {})}, numbers)
+        results.series[CAUTIOUS_DEFAULT].append(application.explain(own, {}, point))
 
-    # Faiss's lists gain much from batches, because a list is then read once for several queries.
-    peers = {name: Peer(name, stored) for name in options.peers}
-    lines = {name: (peer, 1) for name, peer in peers.items()}
-    if "faiss-ivf" in peers and options.batch > 1:
-        lines["faiss-ivf in batches"] = (peers["faiss-ivf"], options.batch)
-    for name, (peer, batch) in lines.items():
-        timed = in_turns({setting: peer.searcher(setting, batch) for setting in peer.settings}, numbers[: 3 * TURN])
-        results.series[name] = [dataclasses.replace(point, recall=peer.settings[point.label]) for point in timed]
+    peers = {name: (Peer(name, stored), 1) for name in options.peers}
+    if LISTS in peers and options.batch > 1:
+        # Lists gain much from batches, because a list is then read once for several queries.
+        peers[f"{LISTS} in batches"] = (peers[LISTS][0], options.batch)
+    for name, (peer, batch) in peers.items():
+        results.series[name] = _curve([(s, peer.searcher(s, batch), recall) for s, recall in peer.settings], own)
 
     for target in sorted({*options.targets, *PLOTTED_TARGETS}):
-        params = _params(target)
+        params, name = _params(target), _name(target)
         with fresh(stored) as application:
-            _check_start(results, f"{_name(target)}, own queries", _learn(application, stored, OWN, target), target)
+            _check_start(results, f"{name}, own queries", _learn(application, stored, OWN, target), target)
             rivals: dict[str, list[Searcher]] = {}
             if target in options.targets:
-                rivals["the best fixed effort"] = [application.searcher(own, p) for p in _around(efforts, target)]
-                for name, (peer, batch) in lines.items():
-                    rivals[name] = [peer.searcher(s, batch) for s in _around(list(peer.settings.items()), target)]
-            searchers = {f"{name} {n}": search for name, pair in rivals.items() for n, search in enumerate(pair)}
-            point, *others = in_turns({_name(target): application.searcher(own, params)} | searchers, numbers)
+                rivals[BEST_FIXED] = [application.searcher(own, effort) for effort in _around(efforts, target)]
+                for rival, (peer, batch) in peers.items():
+                    rivals[rival] = [peer.searcher(setting, batch) for setting in _around(peer.settings, target)]
+            searchers = {f"{rival}:{n}": search for rival, pair in rivals.items() for n, search in enumerate(pair)}
+            point, *others = in_turns({name: application.searcher(own, params)} | searchers, numbers)
             results.series[TARGETS].append(application.explain(own, params, point))
-        results.checks.append(Check(f"{_name(target)}, own queries: while timed", point.recall, target - TOLERANCE))
-        for name, pair in rivals.items():
-            ms, others = _ms_at(others[: len(pair)], target), others[len(pair) :]
-            most = {"the best fixed effort": OVER_FIXED, "faiss-ivf": OVER_LISTS}.get(name)
-            results.ratios.append(Ratio(f"{_name(target)} over {name}", ms and point.mean_ms / ms, most))
+        results.checks.append(Check(f"{name}, own queries: while timed", point.recall, target - TOLERANCE))
+        for rival in rivals:
+            ms = _ms_at([other for other in others if other.label.startswith(f"{rival}:")], target)
+            results.ratios.append(Ratio(f"{name} over {rival}", ms and point.mean_ms / ms, GOALS.get(rival)))
 
 
 def start(stored: Stored, results: Results) -> None:
@@ -153,7 +149,7 @@ def growth(stored: Stored, results: Results) -> None:
     """The cost of a search over its cost with the first tenth of the rows."""
     vectors, target = stored.vectors, stored.options.targets[0]
     tenth = Stored(dataclasses.replace(vectors, rows=vectors.rows[: len(vectors.rows) // 10]), stored.options)
-    params, sizes = _params(target), {"a tenth of the rows": tenth, "all rows": stored}
+    params, sizes = _params(target), {TENTH: tenth, "all rows": stored}
     for size in sizes.values():
         size.load()
     with contextlib.ExitStack() as stack:
@@ -165,7 +161,7 @@ def growth(stored: Stored, results: Results) -> None:
         small, large = (running[p.label].explain(sizes[p.label].workload(OWN), params, p) for p in timed)
     assert small.distances and large.distances
     what = f"{_name(target)} over {len(tenth.vectors.rows):,} rows"
-    results.ratios.append(Ratio(what, large.mean_ms / small.mean_ms, OVER_TENTH))
+    results.ratios.append(Ratio(what, large.mean_ms / small.mean_ms, GOALS[TENTH]))
     results.ratios.append(Ratio(f"{what}, in distances", large.distances / small.distances, None))
     results.checks += [Check(f"{_name(target)}, {p.label}", p.recall, target - TOLERANCE) for p in (small, large)]
 
@@ -202,10 +198,21 @@ def _efforts(stored: Stored) -> list[Params]:
     return [{key: least << doublings} for doublings in range((len(stored.vectors.rows) // least).bit_length())]
 
 
-def _measured(application: Application, stored: Stored, label: str, params: Params) -> Point:
-    own = stored.workload(OWN)
-    (point,) = in_turns({label: application.searcher(own, params)}, np.arange(len(own.queries)))
-    return application.explain(own, params, point)
+def _sweep(application: Application, stored: Stored) -> list[tuple[Params, float]]:
+    """Fixed efforts with their recalls, up to the first that is above all targets."""
+    own, efforts = stored.workload(OWN), []
+    for params in _efforts(stored):
+        (point,) = in_turns({"": application.searcher(own, params)}, np.arange(len(own.queries)))
+        efforts.append((params, point.recall))
+        if point.recall >= max(RECALL_MAX, *stored.options.targets):
+            break
+    return efforts
+
+
+def _curve(settings: list[tuple[str, Searcher, float]], workload: Workload) -> list[Point]:
+    """Times searchers whose labels and recalls are known. That takes fewer queries than their recalls did."""
+    timed = in_turns({label: search for label, search, _ in settings}, workload.stream(3 * TURN))
+    return [dataclasses.replace(point, recall=recall) for point, (*_, recall) in zip(timed, settings, strict=True)]
 
 
 def _learn(application: Application, stored: Stored, name: str, target: float) -> np.ndarray:

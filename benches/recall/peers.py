@@ -13,7 +13,8 @@ from stored import Stored, note
 from workloads import OWN, faiss_metric
 
 #: Lists with 4-bit product codes, and a graph over 8-bit codes. Both rescore their best candidates by the vectors.
-NAMES = ("faiss-ivf", "faiss-hnsw")
+LISTS, GRAPH = "faiss-ivf", "faiss-hnsw"
+NAMES = (LISTS, GRAPH)
 #: Efforts are doubled until they reach this recall.
 RECALL_MAX = 0.992
 
@@ -22,7 +23,7 @@ class Peer:
     """One index. `settings` are strings for Faiss's `ParameterSpace` with their recalls, the cheapest first."""
 
     def __init__(self, name: str, stored: Stored):
-        self._has_lists = name == "faiss-ivf"
+        self._has_lists = name == LISTS
         self._workload = stored.workload(OWN)
         file = stored.folder / "peers" / f"{name}.index"
         tuning = file.with_name(f"{name}-{stored.options.limit}.json")
@@ -39,7 +40,7 @@ class Peer:
         if not tuning.is_file():
             note(f"{stored.title}: tuning {name}")
             tuning.write_text(json.dumps(self._tune()))
-        self.settings: dict[str, float] = json.loads(tuning.read_text())
+        self.settings: list[tuple[str, float]] = list(json.loads(tuning.read_text()).items())
 
     def searcher(self, setting: str, batch: int) -> Searcher:
         """Searches with a setting, and with so many queries in a call."""

@@ -27,7 +27,7 @@ Searcher = Callable[[np.ndarray], tuple[np.ndarray, float]]
 #: The queries of one turn.
 TURN = 100
 #: So many queries are explained to count distances.
-EXPLAINED = 40
+EXPLAINED = 100
 
 
 @dataclasses.dataclass
