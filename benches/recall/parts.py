@@ -73,7 +73,7 @@ def cost(stored: Stored, results: Results) -> None:
     results.series = {TARGETS: [], CAUTIOUS_DEFAULT: []}
     with fresh(stored) as application:
         efforts = _sweep(application, stored)
-        timed = _curve([(_label(params), application.searcher(own, params), recall) for params, recall in efforts], own)
+        timed = _curve([(_label(e), application.searcher(own, e), recall) for e, recall in efforts], own, TURN)
         results.series[FIXED] = [application.explain(own, e[0], point) for e, point in zip(efforts, timed, strict=True)]
     with fresh(stored) as application:
         application.client.alter_collection_properties(COLLECTION, CAUTIOUS)
@@ -86,7 +86,8 @@ def cost(stored: Stored, results: Results) -> None:
         # Lists gain much from batches, because a list is then read once for several queries.
         peers[f"{LISTS} in batches"] = (peers[LISTS][0], options.batch)
     for name, (peer, batch) in peers.items():
-        results.series[name] = _curve([(s, peer.searcher(s, batch), recall) for s, recall in peer.settings], own)
+        settings = [(setting, peer.searcher(setting, batch), recall) for setting, recall in peer.settings]
+        results.series[name] = _curve(settings, own, min(30 * batch, TURN))
 
     for target in sorted({*options.targets, *PLOTTED_TARGETS}):
         params, name = _params(target), _name(target)
@@ -94,9 +95,12 @@ def cost(stored: Stored, results: Results) -> None:
             _check_start(results, f"{name}, own queries", _learn(application, stored, OWN, target), target)
             rivals: dict[str, list[Searcher]] = {}
             if target in options.targets:
+                # Live recall takes many samples of the first searches with fixed efforts. Those are not timed.
+                application.searcher(own, efforts[0][0])(own.stream(LEARNING))
                 rivals[BEST_FIXED] = [application.searcher(own, effort) for effort in _around(efforts, target)]
                 for rival, (peer, batch) in peers.items():
-                    rivals[rival] = [peer.searcher(setting, batch) for setting in _around(peer.settings, target)]
+                    if rival.startswith(LISTS):
+                        rivals[rival] = [peer.searcher(setting, batch) for setting in _around(peer.settings, target)]
             searchers = {f"{rival}:{n}": search for rival, pair in rivals.items() for n, search in enumerate(pair)}
             point, *others = in_turns({name: application.searcher(own, params)} | searchers, numbers)
             results.series[TARGETS].append(application.explain(own, params, point))
@@ -209,9 +213,9 @@ def _sweep(application: Application, stored: Stored) -> list[tuple[Params, float
     return efforts
 
 
-def _curve(settings: list[tuple[str, Searcher, float]], workload: Workload) -> list[Point]:
+def _curve(settings: list[tuple[str, Searcher, float]], workload: Workload, turn: int) -> list[Point]:
     """Times searchers whose labels and recalls are known. That takes fewer queries than their recalls did."""
-    timed = in_turns({label: search for label, search, _ in settings}, workload.stream(3 * TURN))
+    timed = in_turns({label: search for label, search, _ in settings}, workload.stream(3 * turn), turn)
     return [dataclasses.replace(point, recall=recall) for point, (*_, recall) in zip(timed, settings, strict=True)]
 
 

@@ -18,6 +18,7 @@ STYLES: dict[str, dict[str, Any]] = {
     "faiss-ivf in batches": {"color": "tab:green", "marker": ".", "linestyle": ":"},
     "faiss-hnsw": {"color": "tab:gray", "marker": "."},
 }
+BACKGROUND = {"facecolor": "white", "alpha": 0.7, "linewidth": 0, "pad": 0}
 #: The recalls at the ends of the plot. A higher recall is drawn at the upper end.
 LOWEST, HIGHEST = 0.8, 0.9995
 
@@ -83,8 +84,8 @@ def _label(panel: Any, labels: list[str], recalls: list[float], times: list[floa
     places = np.log([1 - np.array(recalls), times]).T
     groups: dict[int, list[str]] = {}
     for point, label in enumerate(labels):
-        near = (first for first in groups if (np.abs(places[first] - places[point]) < (0.6, 0.25)).all())
+        near = (first for first in groups if (np.abs(places[first] - places[point]) < (0.3, 0.15)).all())
         groups.setdefault(next(near, point), []).append(label)
     for first, names in groups.items():
-        where = {"xytext": (-6, 6), "textcoords": "offset points", "ha": "right"}
+        where = {"xytext": (-6, 6), "textcoords": "offset points", "ha": "right", "bbox": BACKGROUND}
         panel.annotate(", ".join(names), (recalls[first], times[first]), color="tab:red", **where)

@@ -43,11 +43,14 @@ class Point:
     methods: str = ""
 
 
-def in_turns(searchers: dict[str, Searcher], numbers: np.ndarray) -> list[Point]:
+def in_turns(searchers: dict[str, Searcher], numbers: np.ndarray, turn: int = TURN) -> list[Point]:
     """Gives each searcher the same queries. They take turns, so that other work on the machine slows all alike."""
     turns: dict[str, list[tuple[np.ndarray, float]]] = {label: [] for label in searchers}
-    for part in np.array_split(numbers, -(-len(numbers) // TURN)):
-        for label, search in searchers.items():
+    parts = np.array_split(numbers, -(-len(numbers) // turn))
+    for first in range(len(parts)):
+        for position, (label, search) in enumerate(searchers.items()):
+            # With the queries of the searcher before it, a searcher would find its rows in the CPU's caches.
+            part = parts[(first + position) % len(parts)]
             recalls, seconds = search(part)
             turns[label].append((recalls, 1e3 * seconds / len(part)))
     points = []
