@@ -35,7 +35,7 @@
 //! | `coordinator/scrubbed`               | when the last scrub began, if it left no damage    |
 //! | `coordinator/scrubbing`              | how far an unfinished scrub has come               |
 //! | `coordinator/backup-locations`       | where the last backups went                        |
-//! | `coordinator/second-bucket`          | the stamps of the second bucket, and its refusal   |
+//! | `coordinator/second-bucket`          | the labels of the second bucket, and its refusal   |
 //! | `coordinator/backup-due/<cause>`     | what has made the backups before it insufficient   |
 //! | `file-resource/<name>`               | a file of words that analyzers can name            |
 //! | `member/<node>`                      | a process of the cluster, while it is alive        |
@@ -131,7 +131,7 @@ pub const BACKUP_LOCATIONS: &str = "coordinator/backup-locations";
 
 /// Prefix of the records of the backups that this server has made or tested.
 pub const BACKUP_RECORDS: &str = "coordinator/backup/";
-/// Key of the stamps of the second bucket, and of its refusal. The `storage` crate defines the value.
+/// Key of the labels of the second bucket, and of its refusal. The `storage` crate defines the value.
 pub const LINEAGE: &str = "coordinator/second-bucket";
 /// Prefix of the last event of each kind that has made a new backup due.
 pub const BACKUP_DUE: &str = "coordinator/backup-due/";

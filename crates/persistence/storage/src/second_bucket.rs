@@ -10,7 +10,7 @@
 //! |---------------|------------------------------------------------------------------|
 //! | `claim`       | which stores may be a second bucket, and of whom                 |
 //! | `lineage`     | what the metadata remember of the server's own history           |
-//! | `stamp`       | the point of that history up to which it may have data           |
+//! | `label`       | the point of that history up to which it may have data           |
 //! | `comparison`  | whether it has only that history                                 |
 //! | `refusal`     | leaves it alone otherwise, until an operator renews it           |
 //! | `kept`        | moves a refused copy aside                                       |
@@ -30,7 +30,7 @@
 //!
 //! **Invariant:** a manifest is put after all its objects, a record after those that a bootstrap needs,
 //! and a base of all collections after its manifests.
-//! **Invariant:** whatever a server could lose by going back is put after a stamp that shows that loss.
+//! **Invariant:** whatever a server could lose by going back is put after a label that shows that loss.
 //! **Invariant:** no other work waits for it, and it holds nothing back in the first store.
 
 mod archived;
@@ -43,6 +43,7 @@ mod garbage;
 mod imports;
 mod kept;
 mod keyrings;
+mod label;
 mod lineage;
 mod pending;
 mod progress;
@@ -50,7 +51,6 @@ mod records;
 mod refusal;
 mod rewind;
 mod stale;
-mod stamp;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -84,10 +84,10 @@ pub(crate) use archived::had_archive;
 pub use claim::location;
 pub(crate) use claim::{is_second, promote};
 pub use kept::is_kept;
+pub use label::CHANGED;
 pub use lineage::start_of_owner;
 pub use progress::{Progress, Status};
 pub use refusal::{RENEW_COMMAND, renew};
-pub use stamp::CHANGED;
 pub(crate) use state::is_about_first_store;
 
 /// The pauses after failures.
@@ -157,7 +157,7 @@ pub struct SecondBucket {
 
 /// One start of the copier.
 struct Writer {
-    /// The random id in its stamps.
+    /// The random id in its labels.
     id: u64,
     /// Whether it has claimed the bucket before.
     has_claimed: bool,
@@ -178,8 +178,8 @@ struct Session<'s> {
     mirror_timeline: u64,
     /// See [`Writer::id`].
     writer: u64,
-    /// Held while a stamp is made.
-    stamping: Mutex<()>,
+    /// Held while a label is made.
+    labelling: Mutex<()>,
     /// Stays locked until a change has reached the second bucket, so that no task sees a state that
     /// is ahead of the bucket.
     state: Mutex<State>,
@@ -230,13 +230,13 @@ impl SecondBucket {
         let mirror = Mirror::new(Arc::clone(&second));
         let manifests = Manifests::new(Arc::clone(&self.meta), Arc::clone(&second));
         let history = History::new(Arc::new(manifests));
-        let (stamp, mut files) = tokio::try_join!(stamp::read(&second), Files::find(&second))?;
+        let (label, mut files) = tokio::try_join!(label::read(&second), Files::find(&second))?;
         // A damaged catalog is reported after the comparison, or the scrub would repair one of another history.
         let (before, damage) = match mirror.read().await {
             Err(damage @ StorageError::Damaged { .. }) => (None, Some(damage)),
             read => (read?, None),
         };
-        let stamps = stamp::of_bucket(stamp, before.as_ref().map(|it| &it.keys))?;
+        let labels = label::of_bucket(label, before.as_ref().map(|it| &it.keys))?;
         let present = self.meta.range("").await?;
         let timeline = history.timeline().await?;
         let revision = present.revision;
@@ -256,7 +256,7 @@ impl SecondBucket {
             None => BTreeMap::new(),
         };
         let state = State::new(before.map(|before| before.keys));
-        let needs_stamp = stamp.is_none() || stamps.is_empty() || state.differs_from(&present);
+        let needs_label = label.is_none() || labels.is_empty() || state.differs_from(&present);
         let session = Session {
             parts: self,
             second,
@@ -266,25 +266,25 @@ impl SecondBucket {
             timeline,
             mirror_timeline,
             writer: writer.id,
-            stamping: Mutex::default(),
+            labelling: Mutex::default(),
             state: Mutex::new(state),
             records: parking_lot::Mutex::default(),
             copied_keys: parking_lot::Mutex::default(),
         };
         let bucket = Contents {
-            stamps: &stamps,
+            labels: &labels,
             catalog: position.zip(parent),
             files: &files,
             forks: &forks,
         };
         // What is left in a bucket that was wiped under this writer is its own.
-        let is_wiped = writer.has_compared && stamps.is_empty() && position.is_none();
+        let is_wiped = writer.has_compared && labels.is_empty() && position.is_none();
         if !is_wiped && let Some(reason) = Box::pin(session.compare(&bucket, &present)).await? {
             return Err(self.refuse(reason).await);
         }
         writer.has_compared = true;
         self.progress
-            .set_stamp(stamp.filter(|_| !stamps.is_empty()));
+            .set_label(label.filter(|_| !labels.is_empty()));
         if let Some(damage) = damage {
             return Err(damage.into());
         }
@@ -299,11 +299,11 @@ impl SecondBucket {
         } else {
             Vec::new()
         };
-        if stamps.is_empty() && stamp.is_some() {
-            session.second.delete_named(stamp::OBJECT).await?;
+        if labels.is_empty() && label.is_some() {
+            session.second.delete_named(label::OBJECT).await?;
         }
-        if needs_stamp {
-            Box::pin(session.stamp()).await?;
+        if needs_label {
+            Box::pin(session.label()).await?;
         }
 
         let mut earlier = parent.filter(|it| it.number < timeline.number);

@@ -219,7 +219,7 @@ impl Inspector {
         Ok(plan)
     }
 
-    /// Whether the second bucket, from which `plan` was made, has this server's stamp and no record
+    /// Whether the second bucket, from which `plan` was made, has this server's label and no record
     /// that the logs lack. Equal positions alone say nothing, because another history uses them too.
     async fn is_own(&self, plan: &RecoveryPlan, meter: &Meter) -> Result<bool, Failure> {
         let copied = self.second.copied();
@@ -237,7 +237,7 @@ impl Inspector {
         };
         let store = Store::without_cache(meter.view(store));
         self.second
-            .has_own_stamp(&store, self.manifests.meta())
+            .has_own_label(&store, self.manifests.meta())
             .await
     }
 

@@ -8,7 +8,7 @@ use futures::StreamExt;
 use holdfast_meta::{MetaStore, keys, origin::Origin};
 use holdfast_types::Failure;
 
-use super::stamp;
+use super::label;
 use crate::{StorageError, Store, store::OWNER};
 
 /// The name of the object that marks a store as a second bucket.
@@ -114,7 +114,7 @@ pub(crate) async fn is_second(store: &Store) -> Result<bool, StorageError> {
 pub(crate) async fn promote(store: &Store) -> Result<bool, StorageError> {
     let is_second = store.has_named(MARKER).await?;
     if is_second {
-        store.delete_named(stamp::OBJECT).await?;
+        store.delete_named(label::OBJECT).await?;
         store.delete_named(LOCATION).await?;
         store.delete_named(MARKER).await?;
     }

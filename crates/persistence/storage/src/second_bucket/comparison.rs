@@ -4,12 +4,12 @@
 //! server uses their positions, ids and names again. The [lineage] shows that. A bootstrap inherits
 //! the lineage, but may give up records and manifests, so it is also checked for those.
 
-mod without_stamps;
+mod without_labels;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use holdfast_meta::{Range, keys};
-use holdfast_proto::persisted::mirror::Stamp;
+use holdfast_proto::persisted::mirror::Label;
 use holdfast_types::{ChannelId, Code, Failure, Lsn};
 use tokio::time::timeout;
 
@@ -21,8 +21,8 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 /// What a second bucket has.
 pub(super) struct Contents<'c> {
-    /// The stamps that the server must know.
-    pub(super) stamps: &'c [Stamp],
+    /// The labels that the server must know.
+    pub(super) labels: &'c [Label],
     /// The position and the timeline of its catalog; `None` if that is missing or damaged.
     pub(super) catalog: Option<(Position, Timeline)>,
     pub(super) files: &'c Files,
@@ -39,14 +39,14 @@ impl Session<'_> {
         present: &Range,
     ) -> Result<Option<String>, Failure> {
         let known = lineage::read(&*self.parts.meta).await?;
-        if !bucket.stamps.iter().all(|it| lineage::knows(&known, *it)) {
+        if !bucket.labels.iter().all(|it| lineage::knows(&known, *it)) {
             return Ok(Some(has_later("records, schemas or files")));
         }
-        let stamp = bucket.stamps.iter().copied().max_by_key(|it| it.number);
-        if stamp.is_none() && self.has_later_revision(bucket, present) {
+        let label = bucket.labels.iter().copied().max_by_key(|it| it.number);
+        if label.is_none() && self.has_later_revision(bucket, present) {
             return Ok(Some(has_later("schemas")));
         }
-        let is_vouched_for = stamp.is_some() && self.is_bootstrapped(bucket) == Some(false);
+        let is_vouched_for = label.is_some() && self.is_bootstrapped(bucket) == Some(false);
         if !is_vouched_for
             && bucket.forks.is_empty()
             && let Some(what) = later_files(bucket.files, present)
@@ -55,7 +55,7 @@ impl Session<'_> {
         }
         let channels = self.parts.channels.now().into_iter();
         let comparing: Vec<_> = channels
-            .map(|channel| self.compare_channel(bucket, channel, stamp))
+            .map(|channel| self.compare_channel(bucket, channel, label))
             .collect();
         let reasons = futures::future::try_join_all(comparing).await?;
         Ok(reasons.into_iter().flatten().next())
@@ -71,7 +71,7 @@ impl Session<'_> {
         &self,
         bucket: &Contents<'_>,
         channel: ChannelId,
-        stamp: Option<Stamp>,
+        label: Option<Label>,
     ) -> Result<Option<String>, Failure> {
         let timeline = bucket.catalog.map_or(self.timeline, |(_, it)| it);
         let theirs = Archive::new(Arc::clone(&self.second), timeline, channel);
@@ -96,11 +96,11 @@ impl Session<'_> {
         if reached < last {
             return Ok(Some(later));
         }
-        let Some(stamp) = stamp else {
+        let Some(label) = label else {
             let comparing = self.compare_record(bucket, channel, [&ours, &theirs], last);
             return Box::pin(comparing).await;
         };
-        let unchanged = lineage::unchanged_until(&*self.parts.meta, channel, stamp).await?;
+        let unchanged = lineage::unchanged_until(&*self.parts.meta, channel, label).await?;
         Ok(unchanged.is_some_and(|it| it < last).then_some(later))
     }
 

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::{
     BACKOFF, Session, Task,
     progress::count_gap,
-    state::{Observed, Puts, needs_stamp},
+    state::{Observed, Puts, needs_label},
 };
 use crate::{
     history::{self, Kind},
@@ -99,8 +99,8 @@ impl Session<'_> {
             let mut pause = BACKOFF;
             loop {
                 let putting = async {
-                    if puts.definitions.iter().any(|it| needs_stamp(&it.key)) {
-                        self.stamp().await?;
+                    if puts.definitions.iter().any(|it| needs_label(&it.key)) {
+                        self.label().await?;
                     }
                     self.put_history(&puts).await?;
                     let changes = puts.definitions.clone();

@@ -54,8 +54,8 @@ pub(super) struct Files {
     pub(super) copied_bases: BTreeSet<Entry>,
     /// Whether no such base is left to look at, so that a round needs no listing of the history.
     pub(super) are_bases_copied: bool,
-    /// The manifests that were new at the last stamp.
-    stamped: BTreeSet<ObjectPath>,
+    /// The manifests that were new at the last label.
+    labelled: BTreeSet<ObjectPath>,
     /// The last flush marks and the last base that this session has written.
     marks: BTreeMap<ChannelId, FlushMark>,
     base: Option<Shards>,
@@ -208,7 +208,7 @@ impl Files {
             }
         }
         self.report_absent(session).await;
-        self.stamp(session, &lacking).await?;
+        self.label(session, &lacking).await?;
         let copies = lacking.iter().map(|(shard, manifest)| {
             let previous = self.newest.get(shard).map(|(_, path)| path.clone());
             let shard = *shard;
@@ -258,8 +258,8 @@ impl Files {
         Box::pin(self.give_up(session, lost)).await
     }
 
-    /// Makes a stamp if one of these manifests is new to the second bucket.
-    async fn stamp(
+    /// Makes a label if one of these manifests is new to the second bucket.
+    async fn label(
         &mut self,
         session: &Session<'_>,
         manifests: &BTreeMap<ShardId, ObjectInfo>,
@@ -270,9 +270,9 @@ impl Files {
                 new.insert(manifest.path.clone());
             }
         }
-        if !new.is_subset(&self.stamped) {
-            session.stamp().await?;
-            self.stamped = new;
+        if !new.is_subset(&self.labelled) {
+            session.label().await?;
+            self.labelled = new;
         }
         Ok(())
     }

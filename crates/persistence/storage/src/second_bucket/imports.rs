@@ -17,7 +17,7 @@ impl Session<'_> {
             return Ok(());
         }
         // The files arrive before their record, so the end of the archive does not show them.
-        self.stamp().await?;
+        self.label().await?;
         match self.copy_objects(files).await {
             Err(failure) if failure.code == Code::Corrupt => {}
             copied => return copied,

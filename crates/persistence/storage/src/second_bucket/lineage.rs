@@ -1,16 +1,16 @@
 //! What the metadata remember, so that a server can tell its own history from an abandoned one.
 //!
 //! Each start of the copier draws a random id. Before the copier puts something new into the second
-//! bucket, it stores a **stamp** in the metadata, and then in the bucket. So metadata that know the
-//! bucket's last stamp have all its schemas and manifests, whenever their snapshot was taken.
+//! bucket, it stores a **label** in the metadata, and then in the bucket. So metadata that know the
+//! bucket's last label have all its schemas and manifests, whenever their snapshot was taken.
 //!
-//! Records are too frequent for a stamp each, so there is one only before the first record of each
+//! Records are too frequent for a label each, so there is one only before the first record of each
 //! owner. A log can go back only between two owners, and each owner notes where it **starts**. So the
-//! log has all records of the bucket, unless an owner since the last stamp started before their end.
+//! log has all records of the bucket, unless an owner since the last label started before their end.
 
 use bytes::Bytes;
 use holdfast_meta::{MetaError, MetaStore, Txn, TxnOutcome, envelope, keys};
-use holdfast_proto::persisted::mirror::{Lineage, Stamp, Start, Starts};
+use holdfast_proto::persisted::mirror::{Label, Lineage, Start, Starts};
 use holdfast_types::{ChannelId, Failure, Lsn};
 use prost::Message;
 
@@ -30,11 +30,11 @@ pub async fn start_of_owner(
     last: Lsn,
 ) -> Result<Option<(String, Vec<u8>)>, MetaError> {
     // Damage must not keep a channel from opening. The copier reports it.
-    let stamp = match read(meta).await {
+    let label = match read(meta).await {
         Err(MetaError::Damaged { .. }) => None,
-        lineage => lineage?.stamps.pop(),
+        lineage => lineage?.labels.pop(),
     };
-    let Some(Stamp { number: stamp, .. }) = stamp else {
+    let Some(Label { number: label, .. }) = label else {
         return Ok(None);
     };
     let (mut starts, after) = match read_starts(meta, channel).await {
@@ -42,10 +42,10 @@ pub async fn start_of_owner(
         Err(MetaError::Damaged { .. }) => (Vec::new(), 0),
         starts => (starts?, last.0),
     };
-    match starts.last_mut().filter(|it| it.stamp >= stamp) {
+    match starts.last_mut().filter(|it| it.label >= label) {
         Some(known) if known.after <= after => return Ok(None),
         Some(known) => known.after = after,
-        None => starts.push(Start { stamp, after }),
+        None => starts.push(Start { label, after }),
     }
     if starts.len() > REMEMBERED {
         let oldest = starts.remove(0);
@@ -55,42 +55,42 @@ pub async fn start_of_owner(
     Ok(Some((keys::channel_starts(channel), payload)))
 }
 
-/// Returns the last record of a channel that is certainly the same as when `stamp` was made. `None`
+/// Returns the last record of a channel that is certainly the same as when `label` was made. `None`
 /// if the channel has had no new owner since.
 pub(super) async fn unchanged_until(
     meta: &dyn MetaStore,
     channel: ChannelId,
-    stamp: Stamp,
+    label: Label,
 ) -> Result<Option<Lsn>, MetaError> {
     let starts = read_starts(meta, channel).await?;
-    let later = starts.iter().filter(|it| it.stamp >= stamp.number);
+    let later = starts.iter().filter(|it| it.label >= label.number);
     Ok(later.map(|it| Lsn(it.after)).min())
 }
 
-/// Whether `stamp` was made in the history that `lineage` belongs to.
-pub(super) fn knows(lineage: &Lineage, stamp: Stamp) -> bool {
-    let mut stamps = lineage.stamps.iter();
-    stamps.any(|it| it.writer == stamp.writer && it.number >= stamp.number)
+/// Whether `label` was made in the history that `lineage` belongs to.
+pub(super) fn knows(lineage: &Lineage, label: Label) -> bool {
+    let mut labels = lineage.labels.iter();
+    labels.any(|it| it.writer == label.writer && it.number >= label.number)
 }
 
-/// Whether a bucket that was `left` with one stamp, and is `found` with another, needs no new
-/// comparison. An earlier stamp is known too, but may be followed by the records of another history.
-pub(super) fn continues(lineage: &Lineage, left: Option<Stamp>, found: Stamp) -> bool {
+/// Whether a bucket that was `left` with one label, and is `found` with another, needs no new
+/// comparison. An earlier label is known too, but may be followed by the records of another history.
+pub(super) fn continues(lineage: &Lineage, left: Option<Label>, found: Label) -> bool {
     knows(lineage, found) && left.is_none_or(|it| it.number <= found.number)
 }
 
-/// Adds the next stamp of `writer`. The writer of `needed` is not forgotten.
-pub(super) fn add_stamp(lineage: &mut Lineage, writer: u64, needed: Option<Stamp>) -> Stamp {
-    let stamps = &mut lineage.stamps;
-    let number = stamps.last().map_or(0, |it| it.number) + 1;
-    stamps.retain(|it| it.writer != writer);
-    if stamps.len() >= REMEMBERED {
-        let is_oldest_needed = needed.is_some_and(|it| it.writer == stamps[0].writer);
-        stamps.remove(usize::from(is_oldest_needed));
+/// Adds the next label of `writer`. The writer of `needed` is not forgotten.
+pub(super) fn add_label(lineage: &mut Lineage, writer: u64, needed: Option<Label>) -> Label {
+    let labels = &mut lineage.labels;
+    let number = labels.last().map_or(0, |it| it.number) + 1;
+    labels.retain(|it| it.writer != writer);
+    if labels.len() >= REMEMBERED {
+        let is_oldest_needed = needed.is_some_and(|it| it.writer == labels[0].writer);
+        labels.remove(usize::from(is_oldest_needed));
     }
-    let stamp = Stamp { writer, number };
-    stamps.push(stamp);
-    stamp
+    let label = Label { writer, number };
+    labels.push(label);
+    label
 }
 
 pub(super) async fn read(meta: &dyn MetaStore) -> Result<Lineage, MetaError> {

@@ -52,8 +52,8 @@ struct Positions {
     /// The last record up to `copied` that the second bucket lacks. Cleared when a flush mark
     /// covers it.
     missing: Option<Lsn>,
-    /// The epoch of the last record that a stamp was made for.
-    stamped: Option<Epoch>,
+    /// The epoch of the last record that a label was made for.
+    labelled: Option<Epoch>,
     /// The checkpoint of the manifests that were last copied.
     flushed: Lsn,
     /// Positions after `copied`, each with a lower bound of when it was acknowledged.
@@ -166,7 +166,7 @@ impl Records {
         session: &Session<'_>,
         mark: &FlushMark,
     ) -> Result<(), Failure> {
-        self.stamp_gap(session).await?;
+        self.label_gap(session).await?;
         self.second.put_mark(mark).await?;
         let mut positions = self.positions.lock();
         if positions
@@ -179,24 +179,24 @@ impl Records {
         Ok(())
     }
 
-    /// Makes a stamp before the first record of each owner.
-    async fn stamp_owner(
+    /// Makes a label before the first record of each owner.
+    async fn label_owner(
         &self,
         session: &Session<'_>,
         epoch: Option<Epoch>,
     ) -> Result<(), Failure> {
-        let stamped = self.positions.lock().stamped;
-        if stamped != epoch {
-            session.stamp().await?;
-            self.positions.lock().stamped = epoch;
+        let labelled = self.positions.lock().labelled;
+        if labelled != epoch {
+            session.label().await?;
+            self.positions.lock().labelled = epoch;
         }
         Ok(())
     }
 
-    /// Makes a stamp if records were skipped, whose owners are not known.
-    async fn stamp_gap(&self, session: &Session<'_>) -> Result<(), Failure> {
+    /// Makes a label if records were skipped, whose owners are not known.
+    async fn label_gap(&self, session: &Session<'_>) -> Result<(), Failure> {
         if self.has_gap() {
-            session.stamp().await?;
+            session.label().await?;
         }
         Ok(())
     }
@@ -296,7 +296,7 @@ impl Records {
                     let _memory = budget.charge(MemoryKind::Wal, 2 * bytes as u64);
                     session.wait_for_keyrings(&records).await?;
                     let epoch = records.last().map(|record| record.epoch);
-                    self.stamp_owner(session, epoch).await?;
+                    self.label_owner(session, epoch).await?;
                     match copy_imported(session, &records).await {
                         Ok(()) => {
                             self.second.put(records).await?;
@@ -364,7 +364,7 @@ impl Records {
             let _memory = budget.charge(MemoryKind::Wal, 2 * bytes as u64);
             session.wait_for_keyrings(&records).await?;
             copy_imported(session, &records).await?;
-            self.stamp_gap(session).await?;
+            self.label_gap(session).await?;
             self.second.backfill(records).await?;
             gap.next = last.next();
         }

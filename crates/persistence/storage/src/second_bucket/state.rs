@@ -191,10 +191,10 @@ impl State {
         new.filter_map(recorded).collect()
     }
 
-    /// Whether `present` differs from this state in a key that [needs a stamp](needs_stamp).
+    /// Whether `present` differs from this state in a key that [needs a label](needs_label).
     pub(super) fn differs_from(&self, present: &Range) -> bool {
-        let known = self.definitions.values().filter(|it| needs_stamp(&it.key));
-        let present = present.items.iter().filter(|it| needs_stamp(&it.key));
+        let known = self.definitions.values().filter(|it| needs_label(&it.key));
+        let present = present.items.iter().filter(|it| needs_label(&it.key));
         let known = known.map(|it| (&it.key, it.value.as_ref()));
         !known.eq(present.map(|it| (&it.key, Some(&it.value))))
     }
@@ -251,7 +251,7 @@ impl State {
         for Event { key, value } in events {
             let stored = self.definitions.get(key).and_then(|old| old.value.clone());
             self.set(key, revision, value.as_ref());
-            // A stamp is copied by the task that makes it.
+            // A label is copied by the task that makes it.
             if is_copied(key) && key != keys::LINEAGE {
                 let key = key.clone();
                 let value = value.clone();
@@ -431,7 +431,7 @@ fn is_copied(key: &str) -> bool {
 }
 
 /// Whether a server that goes back behind a change of this key has lost something.
-pub(super) fn needs_stamp(key: &str) -> bool {
+pub(super) fn needs_label(key: &str) -> bool {
     let is_upkeep = UPKEEP.iter().any(|it| key.starts_with(it)) || keys::is_of_lineage(key);
     is_copied(key) && !is_upkeep
 }

@@ -191,7 +191,7 @@ impl World {
             timeline: crate::timeline::Timeline::anonymous(0),
             mirror_timeline: 0,
             writer: 1,
-            stamping: Mutex::default(),
+            labelling: Mutex::default(),
             state: Mutex::new(state),
             records: parking_lot::Mutex::default(),
             copied_keys: parking_lot::Mutex::default(),

@@ -1,7 +1,7 @@
 //! A server goes back to a snapshot: which buckets it continues, and how a refusal ends.
 
 use holdfast_meta::Versioned;
-use holdfast_proto::persisted::mirror::{Lineage, Stamp};
+use holdfast_proto::persisted::mirror::{Label, Lineage};
 use prost::Message;
 
 use super::*;
@@ -106,7 +106,7 @@ impl World {
         assert_eq!(self.records(last).await, [last]);
     }
 
-    /// Writes the bucket's catalog as a release without stamps does.
+    /// Writes the bucket's catalog as a release without labels does.
     async fn copy_as_earlier_release(&mut self) {
         sleep(A_WHILE).await;
         self.stop().await;
@@ -128,7 +128,7 @@ impl World {
 #[tokio::test(start_paused = true)]
 async fn whatever_a_snapshot_has_lost_stays_in_the_bucket() {
     for lost in ["record", "record of next owner", "schema", "manifest"] {
-        for gone in ["nothing", "catalog", stamp::OBJECT] {
+        for gone in ["nothing", "catalog", label::OBJECT] {
             let (world, books) = World::with_one_record().await;
             let snapshot = world.snapshot().await;
             match lost {
@@ -150,7 +150,7 @@ async fn whatever_a_snapshot_has_lost_stays_in_the_bucket() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_abandoned_copy_with_a_known_stamp_is_refused_when_it_replaces_the_bucket() {
+async fn an_abandoned_copy_with_a_known_label_is_refused_when_it_replaces_the_bucket() {
     let (world, _) = World::with_one_record().await;
     let snapshot = world.snapshot().await;
     world.write(false).await;
@@ -159,19 +159,19 @@ async fn an_abandoned_copy_with_a_known_stamp_is_refused_when_it_replaces_the_bu
     let abandoned = copy_of(&second, "").await;
     wipe(&second, "").await;
     world.check_continued().await;
-    let has_own_stamp = async || {
+    let has_own_label = async || {
         let progress = &world.parts.progress;
         let second = world.second();
-        progress.has_own_stamp(&second, &*world.parts.meta).await
+        progress.has_own_label(&second, &*world.parts.meta).await
     };
-    assert!(has_own_stamp().await.unwrap());
+    assert!(has_own_label().await.unwrap());
 
     wipe(&second, "").await;
     for ObjectMeta { location, .. } in objects(&abandoned, "").await {
         let bytes = abandoned.get(&location).await.unwrap().bytes().await;
         second.put(&location, bytes.unwrap().into()).await.unwrap();
     }
-    assert!(!has_own_stamp().await.unwrap());
+    assert!(!has_own_label().await.unwrap());
     let before = objects(&second, "").await;
     world.create("later").await;
     sleep(A_WHILE).await;
@@ -200,7 +200,7 @@ async fn a_snapshot_that_has_lost_nothing_continues_the_bucket() {
 async fn a_bucket_that_was_away_for_many_starts_is_continued() {
     let (mut world, books) = World::with_one_record().await;
     for _ in 0..40 {
-        // The bucket can be read, so each start makes stamps that never arrive.
+        // The bucket can be read, so each start makes labels that never arrive.
         let faults = std::iter::repeat_n(Some(Fault::Unavailable), 1_000);
         world.server.second.fail_puts(faults);
         world.write(false).await;
@@ -234,7 +234,7 @@ async fn a_bucket_of_an_earlier_release_is_continued_unless_it_is_known_to_diffe
             }
             "no catalog" => {
                 wipe(&world.server.second, "catalog").await;
-                second.delete_named(stamp::OBJECT).await.unwrap();
+                second.delete_named(label::OBJECT).await.unwrap();
             }
             _ => {}
         }
@@ -305,21 +305,21 @@ async fn a_renewal_spares_a_bucket_that_has_become_the_store_of_a_server() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stamps_and_starts_keep_their_bytes() {
+async fn labels_and_starts_keep_their_bytes() {
     let world = World::new("ours", bucket()).await;
     let session = world.session(State::new(None));
-    session.stamp().await.unwrap();
-    let stamp = b"\x09\x01\0\0\0\0\0\0\0\x10\x01";
-    let object = session.second.get_named(stamp::OBJECT).await.unwrap();
-    assert_eq!(object, crate::envelope::seal(*b"HFST", 1, stamp));
-    let stamps = vec![Stamp::decode(&stamp[..]).unwrap()];
+    session.label().await.unwrap();
+    let label = b"\x09\x01\0\0\0\0\0\0\0\x10\x01";
+    let object = session.second.get_named(label::OBJECT).await.unwrap();
+    assert_eq!(object, crate::envelope::seal(*b"HFST", 1, label));
+    let labels = vec![Label::decode(&label[..]).unwrap()];
     let expect = Lineage {
-        stamps,
+        labels,
         ..Lineage::default()
     };
     assert_eq!(
         expect.encode_to_vec(),
-        [&b"\x0a\x0b"[..], &stamp[..]].concat()
+        [&b"\x0a\x0b"[..], &label[..]].concat()
     );
     assert_eq!(lineage::read(&*world.parts.meta).await.unwrap(), expect);
     let start = start_of_owner(&*world.parts.meta, CHANNEL, Lsn(7)).await;

@@ -1,5 +1,5 @@
-//! Compares a second bucket that has no stamps: an earlier release has written it, or it has lost
-//! them together with its catalog. A bucket that passes gets a stamp.
+//! Compares a second bucket that has no labels: an earlier release has written it, or it has lost
+//! them together with its catalog. A bucket that passes gets a label.
 
 use bytes::Bytes;
 use futures::TryStreamExt;
@@ -39,7 +39,7 @@ impl Session<'_> {
             }
             (None, None) => {
                 return Ok(Some(format!(
-                    "it has lost its schemas and its stamp, and its records of channel {channel} can't be compared \
+                    "it has lost its schemas and its label, and its records of channel {channel} can't be compared \
                      with those of this server"
                 )));
             }
