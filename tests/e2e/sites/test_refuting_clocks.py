@@ -18,6 +18,11 @@ pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
 SLACK = 3
 
 
+@pytest.fixture
+def sites(tmp_path, _servers):
+    return partial(run_sites, tmp_path, _servers)
+
+
 def check_seconds(server, written: float) -> None:
     """Watches the verdict while a write that the copy lacks grows older. `written` is a monotonic time after it."""
 
@@ -41,8 +46,8 @@ def reboot(clock: FakeClock, seconds: int) -> None:
     [("west", [DAY]), ("west", [-DAY]), ("east", [DAY]), ("east", [DAY, 0])],
     ids=["standby ahead", "standby behind", "primary ahead", "primary corrected"],
 )
-def test_a_site_boots_with_a_wrong_clock(tmp_path, _servers, name, errors):
-    with run_sites(tmp_path, _servers) as (east, west):
+def test_a_site_boots_with_a_wrong_clock(sites, name, errors):
+    with sites() as (east, west):
         clock = FakeClock({"east": east, "west": west}[name])
         for seconds in errors:
             reboot(clock, seconds)
@@ -52,13 +57,14 @@ def test_a_site_boots_with_a_wrong_clock(tmp_path, _servers, name, errors):
         lose_primary(east, west, cause="west")
 
 
-def test_both_sites_boot_with_clocks_that_are_behind_while_the_standby_site_is_slow(tmp_path, _servers):
-    with run_sites(tmp_path, _servers) as (east, west):
+@pytest.mark.parametrize("seconds", [0, -DAY])
+def test_both_sites_boot_while_the_standby_site_is_slow(sites, seconds):
+    with sites() as (east, west):
         clocks = [FakeClock(east), FakeClock(west)]
         slow_down(east, west)
         written = time.monotonic()
         for clock in clocks:
-            reboot(clock, -DAY)
+            reboot(clock, seconds)
         check_seconds(east, written)
         lose_primary(east, west, cause="west")
 

@@ -34,9 +34,14 @@ pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
 
 
 @pytest.fixture
-def pair(tmp_path, _servers):
-    with run_sites(tmp_path, _servers) as sites:
-        yield sites
+def sites(tmp_path, _servers):
+    return partial(run_sites, tmp_path, _servers)
+
+
+@pytest.fixture
+def pair(sites):
+    with sites() as running:
+        yield running
 
 
 def test_a_standby_site_goes_back_to_before_two_switchovers(pair, tmp_path):
@@ -246,10 +251,11 @@ def test_a_standby_site_is_removed_while_it_runs(pair):
 
 
 @pytest.mark.parametrize("stopped", ["west", "north"])
-def test_one_of_two_standby_sites_is_the_synchronous_one(tmp_path, _servers, stopped):
-    with run_sites(
-        tmp_path, _servers, third=True, HOLDFAST_REGION__SYNCHRONOUS="fall_back", HOLDFAST_REGION__PEER_TIMEOUT="4s"
-    ) as (east, *standbys):
+def test_one_of_two_standby_sites_is_the_synchronous_one(sites, stopped):
+    with sites(third=True, HOLDFAST_REGION__SYNCHRONOUS="fall_back", HOLDFAST_REGION__PEER_TIMEOUT="4s") as (
+        east,
+        *standbys,
+    ):
         # The primary then waits for the other one.
         away = next(site for site in standbys if site.name == stopped)
         away.kill9()
@@ -259,10 +265,10 @@ def test_one_of_two_standby_sites_is_the_synchronous_one(tmp_path, _servers, sto
         lose_primary(east, *standbys)
 
 
-def test_a_witness_lets_the_standby_site_take_over_before_the_command_does(tmp_path, _servers):
+def test_a_witness_lets_the_standby_site_take_over_before_the_command_does(sites, tmp_path):
     (tmp_path / "witness").mkdir()
     env = {"HOLDFAST_REGION__WITNESS": str(tmp_path / "witness"), "HOLDFAST_REGION__PEER_TIMEOUT": "3s"}
-    with run_sites(tmp_path, _servers, **env) as (east, west):
+    with sites(**env) as (east, west):
         lose_primary(east, west, meanwhile=partial(west.wait_for, "primary"))
 
 
