@@ -1,4 +1,4 @@
-"""Wrong clocks while a copy is behind, with which a safe verdict must not give a smaller loss."""
+"""Wrong clocks while a copy is behind, with which the verdict must not give a smaller loss."""
 
 import time
 from functools import partial
@@ -29,7 +29,7 @@ def check_seconds(server, written: float) -> None:
     def is_old() -> bool:
         age = time.monotonic() - written
         found = verdict(partial(operate, server))
-        if found["state"] == "safe" and found["recovery"]["loss_records"]:
+        if found["recovery"] and found["recovery"]["loss_records"] != 0:
             assert found["recovery"]["loss_seconds"] >= age - SLACK, found
         return age > 3 * SLACK
 
@@ -43,8 +43,8 @@ def reboot(clock: FakeClock, seconds: int) -> None:
 
 @pytest.mark.parametrize(
     ("name", "errors"),
-    [("west", [DAY]), ("west", [-DAY]), ("east", [DAY]), ("east", [DAY, 0])],
-    ids=["standby ahead", "standby behind", "primary ahead", "primary corrected"],
+    [("west", [-DAY]), ("east", [DAY]), ("east", [DAY, 0])],
+    ids=["standby behind", "primary ahead", "primary corrected"],
 )
 def test_a_site_boots_with_a_wrong_clock(sites, name, errors):
     with sites() as (east, west):
@@ -54,7 +54,14 @@ def test_a_site_boots_with_a_wrong_clock(sites, name, errors):
             write(east, [3], f"at {seconds}")
         slow_down(east, west)
         check_seconds(east, time.monotonic())
-        lose_primary(east, west, cause="west")
+        lose_primary(east, west, cause="is silent")
+
+
+def test_a_standby_site_boots_with_a_clock_that_is_ahead(sites):
+    with sites() as (east, west):
+        reboot(FakeClock(west), DAY)
+        write(east, range(2, 6), "second")
+        lose_primary(east, west, cause=r"west.* it is \d+ s behind")
 
 
 @pytest.mark.parametrize("seconds", [0, -DAY])
@@ -66,7 +73,7 @@ def test_both_sites_boot_while_the_standby_site_is_slow(sites, seconds):
         for clock in clocks:
             reboot(clock, seconds)
         check_seconds(east, written)
-        lose_primary(east, west, cause="west")
+        lose_primary(east, west, cause="is silent")
 
 
 @pytest.fixture
@@ -94,4 +101,4 @@ def test_the_archive_and_so_the_second_bucket_are_behind(seldom, errors, later):
     written = time.monotonic()
     set_clocks([clock], later)
     check_seconds(site.server, written)
-    site.lose(cause="second bucket")
+    site.lose(cause="second bucket is .* behind")

@@ -31,6 +31,9 @@ from server import wait_until
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
 
+#: The problem of a second bucket that has another history.
+REFUSED = "second bucket: .* is left as it is"
+
 
 @pytest.fixture
 def mirrored(tmp_path, start_server):
@@ -154,7 +157,7 @@ def test_a_clone_of_the_server_writes_to_the_same_second_bucket(site, start_serv
         write(site.server, [key], "original")
     write(clone, range(20, 25), "clone")
     flush(clone)
-    site.lose(cause="second bucket")
+    site.lose(cause=REFUSED)
 
 
 def test_a_rehearsal_without_isolation_uses_the_second_bucket_of_the_running_server(site, start_server, tmp_path):
@@ -165,7 +168,7 @@ def test_a_rehearsal_without_isolation_uses_the_second_bucket_of_the_running_ser
     wait_until_whole(rehearsal)
     rehearsal.kill9()
     write(site.server, [3], "original")
-    site.lose(cause="second bucket")
+    site.lose(cause=REFUSED)
 
 
 def test_the_second_bucket_gets_the_archived_records_of_a_clone(site, start_server, tmp_path):
@@ -182,7 +185,7 @@ def test_the_second_bucket_gets_the_archived_records_of_a_clone(site, start_serv
     assert last_record(tmp_path / "other", 0) > last_record(site.second, 0)
     had = contents(site.server)
     shutil.copytree(tmp_path / "other" / "archive", site.second / "archive", dirs_exist_ok=True)
-    site.lose(had, altered=True, cause="second bucket")
+    site.lose(had, altered=True, cause=REFUSED)
 
 
 def test_the_second_bucket_goes_back_to_before_a_root_key_was_replaced_and_destroyed(site, tmp_path):
@@ -217,7 +220,7 @@ def test_a_renewed_second_bucket_goes_back_to_the_history_that_was_refused(site,
     site.settle()
     had = contents(site.server)
     go_back(site.second, refused)
-    site.lose(had, cause="second bucket")
+    site.lose(had, cause=REFUSED)
 
 
 def test_a_short_retention_outlives_the_purged_parent_of_a_branch_and_of_a_restore(mirrored):
@@ -245,7 +248,7 @@ def test_a_clone_writes_to_the_second_bucket_of_an_idle_server(site, start_serve
     write(clone, range(2, 6), "clone")
     wait_until_whole(clone)
     clone.kill9()
-    site.lose(cause="second bucket")
+    site.lose(cause=REFUSED)
 
 
 def test_a_rehearsal_without_isolation_only_writes_rows_while_the_server_is_idle(site, start_server, tmp_path):
@@ -254,7 +257,7 @@ def test_a_rehearsal_without_isolation_only_writes_rows_while_the_server_is_idle
     write(rehearsal, range(2, 6), "rehearsal")
     wait_until_whole(rehearsal)
     rehearsal.kill9()
-    site.lose(cause="second bucket")
+    site.lose(cause=REFUSED)
 
 
 def test_a_clone_has_flushed_into_the_second_bucket_while_the_server_was_down(site, start_server, tmp_path):
@@ -296,13 +299,11 @@ def test_the_server_goes_back_and_writes_past_a_second_bucket_that_was_not_mount
     site.settle()
     had = contents(site.server)
     go_back(site.second, volume)
-    site.lose(had, cause="second bucket")
+    site.lose(had, cause=REFUSED)
 
 
-def test_the_second_bucket_has_a_relative_path_with_spaces_and_quotes(tmp_path, start_server, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    site = Mirrored(tmp_path, start_server, HOLDFAST_SECOND_BUCKET__LOCATION="./Bob's second copy")
-    monkeypatch.chdir(tmp_path / "keys")
+def test_the_path_of_the_second_bucket_has_spaces_and_quotes(mirrored, tmp_path):
+    site = mirrored(HOLDFAST_SECOND_BUCKET__LOCATION=str(tmp_path / "Bob's second copy"))
     create(site.server)
     write(site.server, range(3), "first")
     wait_until_whole(site.server)

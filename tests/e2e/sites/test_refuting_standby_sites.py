@@ -27,10 +27,13 @@ from refuting_copies import (
 )
 from regions import TIMEOUT, run_regions
 from rest_rows import call, create, delete
-from server import wait_until
+from server import StartFailed, wait_until
 from slow_copy import large_rows, restart
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
+
+#: The problem of a slow site that has received no whole write for some seconds.
+SILENT = "is silent"
 
 
 @pytest.fixture
@@ -120,7 +123,7 @@ def test_a_standby_site_loses_the_root_key_to_which_a_database_was_rewrapped(pai
     wait_until_whole(east)
     had = contents(east)
     (tmp_path / "west-keys" / "new").unlink()
-    lose_primary(east, west, had=had, cause="west")
+    lose_primary(east, west, had=had, cause="west can't unwrap the keyring of database shop")
 
 
 def test_a_standby_site_misses_a_dropped_namespace_a_restore_in_place_and_an_erasure(pair):
@@ -153,7 +156,7 @@ def test_a_standby_site_is_swapped_for_that_of_another_primary_of_the_same_name(
     west.stop()
     go_back(west.data_dir, foreign)
     west.start(TIMEOUT)
-    lose_primary(east, west, cause="west")
+    lose_primary(east, west, cause="west.* not one of this server's sites")
 
 
 def test_a_standby_site_loses_its_log_files_and_archive_while_it_runs(pair):
@@ -164,7 +167,9 @@ def test_a_standby_site_loses_its_log_files_and_archive_while_it_runs(pair):
     had = contents(east)
     for path in records(west.data_dir / "objects") + objects(west.data_dir / "wal"):
         path.unlink()
-    lose_primary(east, west, had=had)
+    # The new primary archives the records again from its open files. Until then, they would end with its process.
+    archived = partial(wait_until, "it has archived them again", lambda: records(west.data_dir / "objects"), TIMEOUT)
+    lose_primary(east, west, had=had, before_restart=archived)
 
 
 def test_a_slow_standby_site_has_not_heard_of_a_user_and_a_collection(pair):
@@ -172,7 +177,7 @@ def test_a_slow_standby_site_has_not_heard_of_a_user_and_a_collection(pair):
     slow_down(east, west)
     add_user(east, "newcomer")
     create(east, "notes")
-    lose_primary(east, west, cause="west")
+    lose_primary(east, west, cause=SILENT)
 
 
 def test_a_slow_standby_site_has_not_heard_of_a_restore_in_place(pair):
@@ -182,7 +187,7 @@ def test_a_slow_standby_site_has_not_heard_of_a_restore_in_place(pair):
     delete(east, range(10, 60))
     slow_down(east, west)
     east.operate("restore", "collection", "books", "--at", before)
-    lose_primary(east, west, cause="west")
+    lose_primary(east, west, cause=f"west.* lacks the files of default.books|{SILENT}")
 
 
 def test_a_standby_site_has_taken_over_for_a_drill_and_is_put_back_from_a_snapshot(pair, tmp_path):
@@ -200,8 +205,9 @@ def test_a_standby_site_has_taken_over_for_a_drill_and_is_put_back_from_a_snapsh
     go_back(west.data_dir, snapshot)
     east.start(TIMEOUT)
     write(east, range(3, 9), "east")
-    west.start(TIMEOUT)
-    lose_primary(east, west)
+    with pytest.raises(StartFailed, match="it is an older copy"):
+        west.start(TIMEOUT)
+    lose_primary(east, west, cause="west can't be checked")
 
 
 def test_a_standby_site_loses_its_metadata_and_newest_definitions_while_it_runs(pair):
@@ -232,7 +238,7 @@ def test_the_primary_goes_back_and_writes_past_a_standby_site_that_is_down(pair,
     east.start(TIMEOUT)
     write(east, range(4, 20), "kept")
     west.start(TIMEOUT)
-    lose_primary(east, west, cause="west (?!does not answer)")
+    lose_primary(east, west, cause="west.* has records of channel 0 that the primary lacks")
 
 
 def test_a_standby_site_has_taken_over_for_a_drill_and_stays_the_primary(pair):
@@ -240,13 +246,15 @@ def test_a_standby_site_has_taken_over_for_a_drill_and_stays_the_primary(pair):
     east.stop()
     west.region("failover", "--assume-dead")
     write(west, range(2, 6), "drill")
-    lose_primary(west, east, cause="east")
+    lose_primary(west, east, cause="east can't be checked")
 
 
-def test_a_standby_site_is_removed_while_it_runs(pair):
+def test_a_standby_site_is_removed_and_starts_again(pair):
     east, west = pair
+    west.kill9()
     east.region("remove", "west")
     write(east, range(2, 6), "second")
+    west.start(TIMEOUT)
     lose_primary(east, west, cause="no standby site")
 
 
@@ -269,7 +277,7 @@ def test_a_witness_lets_the_standby_site_take_over_before_the_command_does(sites
     (tmp_path / "witness").mkdir()
     env = {"HOLDFAST_REGION__WITNESS": str(tmp_path / "witness"), "HOLDFAST_REGION__PEER_TIMEOUT": "3s"}
     with sites(**env) as (east, west):
-        lose_primary(east, west, meanwhile=partial(west.wait_for, "primary"))
+        lose_primary(east, west, before_failover=partial(west.wait_for, "primary"))
 
 
 def test_a_standby_site_is_lost_that_is_the_home_of_a_database(pair):
@@ -282,21 +290,21 @@ def test_a_standby_site_is_lost_that_is_the_home_of_a_database(pair):
     restart(east, bandwidth=2000).wait_for("primary")
     wait_until_whole(west)
     write(west, range(6), "x" * 50_000, dbName="shop")
-    lose_primary(west, east, cause="east")
+    lose_primary(west, east, cause=SILENT)
 
 
 def test_a_slow_standby_site_has_not_heard_of_an_import(pair):
     east, west = pair
     slow_down(east, west)
     import_rows(east, range(10, 60), "imported")
-    lose_primary(east, west, cause="west")
+    lose_primary(east, west, cause=SILENT)
 
 
-def test_a_slow_standby_site_has_the_record_of_a_branch_but_not_its_files(pair):
+def test_a_slow_standby_site_hears_of_a_branch_long_before_its_files_arrive(pair):
     east, west = pair
     call(east, "entities/insert", collectionName="books", data=large_rows(range(10, 30)))
     wait_until_whole(east)
     restart(west, bandwidth=2000).wait_for("standby")
     wait_until_whole(east)
     east.operate("branch", "books", "twig")
-    lose_primary(east, west, cause="west")
+    lose_primary(east, west, cause=f"west.* lacks the files of default.twig|{SILENT}")

@@ -166,8 +166,9 @@ def safe_verdict(server: Server, cause: str = "") -> dict | None:
     if cause:
         return None
     for remedy in dict.fromkeys(concern["remedy"] for concern in found["concerns"]):
-        if advice := re.match(r"holdfast (store scrub --repair|store renew-second-bucket)", remedy):
-            done = run_holdfast(*shlex.split(advice[1]), "--server", server.grpc_address, timeout=2 * TIMEOUT)
+        if re.match(r"holdfast store (scrub --repair|renew-second-bucket)", remedy):
+            place = [] if "--server" in remedy else ["--server", server.grpc_address]
+            done = run_holdfast(*shlex.split(remedy)[1:], *place, timeout=2 * TIMEOUT)
             print(remedy, done.returncode, done.stdout, done.stderr)
     return wait_until_safe(run)
 
@@ -183,14 +184,16 @@ def recover(found: dict, had: tuple, words: list[str], start: Callable[[], Serve
         return
     assert done.returncode == 0, "the verdict was safe, but the recovery has failed"
     (names, rows), (names_now, rows_now) = had, contents(start())
-    admitted = " ".join(found["recovery"]["lacks"])
+    admitted = set(re.split(r"[ ,]+", " ".join(found["recovery"]["lacks"])))
     assert {name for name in names ^ names_now if name.split()[1] not in admitted} == set()
     differing = {key for key in rows.keys() | rows_now.keys() if rows.get(key) != rows_now.get(key)}
     differing = {key: (rows.get(key), rows_now.get(key)) for key in differing if ".".join(key[:2]) not in admitted}
     assert len(differing) <= found["recovery"]["loss_records"], differing
     assert dry.returncode == 0, "the dry run has failed, but the recovery has not"
-    for kind, name, *_ in map(str.split, names_now):
-        assert kind not in ("collection", "user") or name in dry.stdout
+    # The plan of one group has only a part of the names, and a site that has taken over by itself makes none.
+    if "--group" not in words and "is the primary already" not in dry.stdout:
+        for kind, name, *_ in map(str.split, names_now):
+            assert kind not in ("collection", "user") or name in dry.stdout
 
 
 class Mirrored:
@@ -238,7 +241,12 @@ def wait_until_whole(server: Server) -> None:
 
 
 def lose_primary(
-    primary: Site, *others: Site, had: tuple | None = None, cause: str = "", meanwhile: Callable = lambda: None
+    primary: Site,
+    *others: Site,
+    had: tuple | None = None,
+    cause: str = "",
+    before_failover: Callable = lambda: None,
+    before_restart: Callable = lambda: None,
 ) -> None:
     """Asks the verdict, destroys the primary, and holds the failover to that verdict, also after a restart."""
     had = had or contents(primary)
@@ -246,12 +254,13 @@ def lose_primary(
         return
     primary.kill9()
     shutil.rmtree(primary.data_dir)
-    meanwhile()
+    before_failover()
     words = printed_command(found)
     (standby,) = (site for site in others if site.address in words)
 
     def restarted() -> Server:
         served = contents(standby)
+        before_restart()
         standby.kill9()
         standby.start(TIMEOUT).wait_for("primary")
         assert contents(standby) == served
