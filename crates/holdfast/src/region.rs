@@ -289,6 +289,7 @@ fn cells(site: &str, group: &GroupStatus) -> [String; 5] {
         phase => format!("{} ({phase})", group.role.name()),
     };
     let lag = match group.role {
+        Role::Standby if group.is_lag_unknown => format!("unknown, {}", ByteSize(group.lag_bytes)),
         Role::Standby => format!("{:.2} s, {}", group.lag_seconds, ByteSize(group.lag_bytes)),
         Role::Primary | Role::Fenced => String::new(),
     };

@@ -13,6 +13,11 @@ use prost::Message;
 
 use crate::Region;
 
+/// The lead of a timestamp whose age is not known. To an earlier release, it makes the lag very long.
+const UNKNOWN_LEAD: u64 = u64::MAX;
+/// A timestamp that seems to have arrived further in the future shows that a clock has gone back.
+const AHEAD_MS_MAX: u64 = 10_000;
+
 /// How far a standby site has followed a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Followed {
@@ -27,7 +32,8 @@ pub struct Followed {
     /// All writes up to this timestamp are in the logs here.
     pub closed: Timestamp,
     /// How far `closed` was ahead of this site's clock when the primary reported it. Without this
-    /// correction, timestamps that are ahead would hide as much replication lag.
+    /// correction, timestamps that are ahead would hide as much replication lag. `u64::MAX` if
+    /// the clock has gone back since.
     pub timestamp_lead_ms: u64,
     /// Whether the site has fully caught up at least once since it was seeded.
     pub has_caught_up: bool,
@@ -46,6 +52,22 @@ pub struct Followed {
 }
 
 impl Followed {
+    /// Returns the age of the primary's timestamp `closed`, or `None` if the clocks can't tell.
+    pub(crate) fn age_ms(&self, closed: Timestamp, now_ms: u64) -> Option<u64> {
+        let closed_ms = closed.unix_ms().saturating_sub(self.timestamp_lead_ms);
+        (self.timestamp_lead_ms != UNKNOWN_LEAD && closed_ms <= now_ms + AHEAD_MS_MAX)
+            .then(|| now_ms.saturating_sub(closed_ms))
+    }
+
+    /// Returns the lead to keep until a later timestamp is closed. An age that is not known must
+    /// stay so when the clock catches up.
+    pub(crate) fn kept_lead_ms(&self, now_ms: u64) -> u64 {
+        match self.age_ms(self.closed, now_ms) {
+            Some(_) => self.timestamp_lead_ms,
+            None => UNKNOWN_LEAD,
+        }
+    }
+
     /// Returns the metadata key that holds the progress of `group`.
     #[must_use]
     pub fn key(group: &str) -> String {
@@ -177,6 +199,21 @@ pub(crate) async fn wait_for_definitions(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_clock_that_has_gone_back_gives_no_age_even_after_it_has_caught_up() {
+        let closed = Timestamp::from_unix_ms(900_000);
+        let mut followed = Followed {
+            closed,
+            timestamp_lead_ms: 400_000,
+            ..Followed::default()
+        };
+        assert_eq!(followed.age_ms(closed, 530_000), Some(30_000));
+        assert_eq!(followed.kept_lead_ms(530_000), 400_000);
+        assert_eq!(followed.age_ms(closed, 480_000), None);
+        followed.timestamp_lead_ms = followed.kept_lead_ms(480_000);
+        assert_eq!(followed.age_ms(closed, 530_000), None);
+    }
 
     #[test]
     fn every_field_keeps_its_bytes() {

@@ -1,6 +1,6 @@
 //! The role, term and lag of each site, for `holdfast region status` and the metrics.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::{
     FutureExt,
@@ -9,17 +9,20 @@ use futures::{
 use holdfast_meta::topology::{Group, Phase, Site, Topology};
 use holdfast_proto::admin::{GetSites, RegionCommand, regions_client::RegionsClient};
 use holdfast_sites::{Synchronous, failure_of};
-use holdfast_types::{Failure, Timestamp};
+use holdfast_types::{DatabaseId, Failure, Timestamp};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use crate::{Followed, GroupPlan, Protection, Region, plan::LISTING_MAX};
+use crate::{Followed, GroupPlan, Protection, Region, plan::LISTING_MAX, terms::within};
 
 /// How long another site may take to answer.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// How long the channels may take to say how far they are.
 const POINTS_MAX: Duration = Duration::from_secs(1);
+
+/// How long it may take to unwrap a keyring anew.
+const UNWRAP_MAX: Duration = Duration::from_secs(4);
 
 /// What a site says about itself.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -81,6 +84,9 @@ pub struct GroupStatus {
     pub term: u64,
     /// How old the newest moment is of which this site has all writes and restores. 0 at the primary.
     pub lag_seconds: f64,
+    /// Whether `lag_seconds` says nothing, because a clock has jumped since that moment.
+    #[serde(default)]
+    pub is_lag_unknown: bool,
     /// Bytes of records and objects that have not arrived.
     pub lag_bytes: u64,
     /// Restored collections whose files are on their way to this site.
@@ -150,7 +156,32 @@ impl Region {
             plan: true,
             fresh: is_fresh,
         };
-        self.gather(&request, plans).boxed().await
+        let mut status = self.gather(&request, plans).boxed().await?;
+        for ours in status.groups.iter().filter(|it| it.role == Role::Primary) {
+            let theirs = status.others.iter_mut().flat_map(|it| &mut it.groups);
+            for theirs in theirs.filter(|it| it.group == ours.group) {
+                self.add_unheard_restores(ours, theirs);
+            }
+        }
+        Ok(status)
+    }
+
+    /// Counts a restored collection as arriving at a site that has not heard of it yet. Its definition
+    /// can get there without its files, even after this site is lost, and no record has its rows.
+    fn add_unheard_restores(&self, ours: &GroupStatus, theirs: &mut GroupStatus) {
+        // A plan also leaves out the damaged collections, and names them in `missing`.
+        let planned = theirs.plan.as_ref().filter(|it| it.missing.is_empty());
+        let Some((live, planned)) = ours.plan.as_ref().zip(planned) else {
+            return;
+        };
+        let shortfall = GroupPlan::join(&[planned]).lacks(&GroupPlan::join(&[live]));
+        let snapshot = self.catalog.snapshot();
+        for (id, name) in shortfall.collections {
+            let is_restored = snapshot.collection(id).is_some_and(|it| it.is_restored());
+            if is_restored && !theirs.arriving.contains(&name) {
+                theirs.arriving.push(name);
+            }
+        }
     }
 
     async fn gather(
@@ -158,7 +189,7 @@ impl Region {
         request: &GetSites,
         mut plans: BTreeMap<String, GroupPlan>,
     ) -> Result<SiteStatus, Failure> {
-        let key_problems = self.key_problems().await;
+        let key_problems = self.key_problems(request.fresh).boxed().await;
         let Some(topology) = self.catalog.snapshot().topology().cloned() else {
             return Ok(SiteStatus {
                 site: self.options.name.clone(),
@@ -189,15 +220,28 @@ impl Region {
         })
     }
 
-    async fn key_problems(&self) -> Vec<String> {
+    async fn key_problems(&self, is_fresh: bool) -> Vec<String> {
         let snapshot = self.catalog.snapshot();
-        let mut problems = Vec::new();
+        let mut checks = Vec::new();
         for database in snapshot.databases() {
-            let health = self.catalog.keyring_health(database.id).await;
-            let problem = health.and_then(|it| it.problem);
-            problems.extend(problem.map(|it| format!("database {}: {it}", database.name)));
+            let name = &database.name;
+            let checking = self.key_problem(database.id, is_fresh);
+            checks.push(async move { Some(format!("database {name}: {}", checking.await?)) });
         }
-        problems
+        join_all(checks).await.into_iter().flatten().collect()
+    }
+
+    /// Why the keyring of a database could not be unwrapped at the last regular attempt. With
+    /// `is_fresh` it is also unwrapped anew, as in a failover.
+    async fn key_problem(&self, database: DatabaseId, is_fresh: bool) -> Option<String> {
+        let known = self.catalog.keyring_health(database).await?.problem;
+        if known.is_some() || !is_fresh {
+            return known;
+        }
+        let keyring = Arc::clone(self.catalog.snapshot().keyrings().of(database)?);
+        let unwrapping = self.catalog.try_unwrap(&keyring);
+        let unwrapped = within(UNWRAP_MAX, "the provider of its root key", unwrapping).await;
+        unwrapped.err().map(|it| it.message)
     }
 
     pub(crate) async fn status_of(&self, site: &Site) -> SiteStatus {
@@ -263,6 +307,7 @@ impl Region {
             primary: primary.map(|site| site.name.clone()).unwrap_or_default(),
             term: group.term,
             lag_seconds: 0.0,
+            is_lag_unknown: false,
             lag_bytes: 0,
             arriving: Vec::new(),
             incomplete: Vec::new(),
@@ -288,9 +333,9 @@ impl Region {
                 .max(self.applied(group).await)
                 .max(group.since)
                 .min(restored);
-            let closed_ms = closed.unix_ms().saturating_sub(followed.timestamp_lead_ms);
-            let lag = self.clock.unix_ms().saturating_sub(closed_ms);
-            status.lag_seconds = Duration::from_millis(lag).as_secs_f64();
+            let lag = followed.age_ms(closed, self.clock.unix_ms());
+            status.lag_seconds = Duration::from_millis(lag.unwrap_or(0)).as_secs_f64();
+            status.is_lag_unknown = lag.is_none();
             status.lag_bytes = followed.pending_bytes;
             status.missing_past = self.missing_past(&followed);
             status.problem = followed.problem;

@@ -87,6 +87,7 @@ pub use kept::is_kept;
 pub use lineage::start_of_owner;
 pub use progress::{Progress, Status};
 pub use refusal::{RENEW_COMMAND, renew};
+pub use stamp::CHANGED;
 pub(crate) use state::is_about_first_store;
 
 /// The pauses after failures.
@@ -282,6 +283,8 @@ impl SecondBucket {
             return Err(self.refuse(reason).await);
         }
         writer.has_compared = true;
+        self.progress
+            .set_stamp(stamp.filter(|_| !stamps.is_empty()));
         if let Some(damage) = damage {
             return Err(damage.into());
         }

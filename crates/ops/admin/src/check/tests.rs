@@ -25,6 +25,7 @@ pub(crate) fn site(name: &str, role: Role) -> SiteStatus {
             primary: "east".to_owned(),
             term: 1,
             lag_seconds: 0.1,
+            is_lag_unknown: false,
             lag_bytes: 0,
             arriving: Vec::new(),
             incomplete: Vec::new(),

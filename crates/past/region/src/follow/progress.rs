@@ -291,13 +291,14 @@ impl Follower {
                 (problem, _) => problem.to_owned(),
             };
             let missed = Timestamp(self.copier.history_missed.load(Ordering::Relaxed));
+            let now_ms = region.clock.unix_ms();
             let mut now = Followed {
                 is_connected: progress.is_connected,
                 missed_history: missed.max(before.missed_history),
                 closed: progress.closed().max(before.closed),
                 timestamp_lead_ms: progress
-                    .timestamp_lead_ms(region.clock.unix_ms())
-                    .unwrap_or(before.timestamp_lead_ms),
+                    .timestamp_lead_ms(now_ms)
+                    .unwrap_or_else(|| before.kept_lead_ms(now_ms)),
                 has_caught_up: progress.has_caught_up,
                 problem,
                 ..before.clone()

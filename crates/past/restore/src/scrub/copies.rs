@@ -9,9 +9,16 @@ use futures::FutureExt;
 use holdfast_access::Access;
 use holdfast_backup::{RecoveryPlan, plan::named};
 use holdfast_meta::{Catalog, CatalogSnapshot};
-use holdfast_node_api::coordinator::{CopiesReport, InspectCopiesRequest};
-use holdfast_storage::{Mirror, Store, metered::Meter, second_bucket::Progress};
-use holdfast_types::{Code, Failure};
+use holdfast_node_api::{
+    StreamNode,
+    coordinator::{CopiesReport, InspectCopiesRequest},
+};
+use holdfast_storage::{
+    Manifests, Mirror, Store,
+    metered::Meter,
+    second_bucket::{CHANGED, Progress},
+};
+use holdfast_types::{Code, Failure, Timestamp};
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -69,6 +76,8 @@ impl RestoreService {
                 second: second.clone(),
                 catalog: Arc::clone(&self.parts.catalog),
                 access: Arc::clone(&self.parts.access),
+                manifests: Arc::clone(&self.parts.manifests),
+                streams: Arc::clone(&self.parts.streams),
             };
             let inspect = move |meter| inspector.run(meter).boxed();
             paced.get(Vec::new(), is_fresh, inspect).await
@@ -116,11 +125,13 @@ struct Inspector {
     second: Progress,
     catalog: Arc<Catalog>,
     access: Arc<Access>,
+    manifests: Arc<Manifests>,
+    streams: Arc<dyn StreamNode>,
 }
 
 impl Inspector {
     /// Plans a bootstrap from the second bucket. Fails unless it would give all that the copier has
-    /// put there. An idle server writes nothing, and would not notice a loss otherwise.
+    /// put there, and nothing else. An idle server writes nothing, and would not notice a change otherwise.
     async fn run(self, meter: Meter) -> Result<RecoveryPlan, Failure> {
         let began = Instant::now();
         let collections = self.catalog.snapshot();
@@ -144,7 +155,13 @@ impl Inspector {
                         }
                     }
                     match plan.recovery.problem() {
-                        None => return Ok(plan.recovery),
+                        None if Box::pin(self.is_own(&plan.recovery, &meter)).await? => {
+                            return Ok(plan.recovery);
+                        }
+                        None => {
+                            self.second.report_loss();
+                            Failure::new(Code::Unavailable, CHANGED)
+                        }
                         Some(problem) => Failure::new(Code::Corrupt, problem)
                             .within("a bootstrap from it would be incomplete"),
                     }
@@ -200,6 +217,28 @@ impl Inspector {
             }
         }
         Ok(plan)
+    }
+
+    /// Whether the second bucket, from which `plan` was made, has this server's stamp and no record
+    /// that the logs lack. Equal positions alone say nothing, because another history uses them too.
+    async fn is_own(&self, plan: &RecoveryPlan, meter: &Meter) -> Result<bool, Failure> {
+        let copied = self.second.copied();
+        for (channel, last) in &plan.last_records {
+            // Manifests, and a put that is just ending, reach beyond the copied records.
+            if *last > copied.get(channel).copied().unwrap_or_default() {
+                let point = self.streams.point_of_channel(*channel, Timestamp::ZERO);
+                if *last > point.await?.lsn {
+                    return Ok(false);
+                }
+            }
+        }
+        let Some(store) = self.second.store().await? else {
+            return Ok(false);
+        };
+        let store = Store::without_cache(meter.view(store));
+        self.second
+            .has_own_stamp(&store, self.manifests.meta())
+            .await
     }
 
     /// Names the collections that have not changed since `before`, and that `copy` does not have as

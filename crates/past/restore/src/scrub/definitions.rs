@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use holdfast_meta::Range;
 use holdfast_node_api::coordinator::ScrubRequest;
 use holdfast_storage::salvage::Salvages;
 use holdfast_storage::{
@@ -38,19 +39,8 @@ impl RestoreService {
 impl Pass<'_> {
     pub(super) async fn scrub_mirror(&self, target: &Target) -> Result<(), Failure> {
         let mirror = Mirror::new(Arc::clone(&target.store));
-        let timeline = Position::of(self.service.parts.manifests.meta())
-            .await?
-            .timeline;
-        let present = self.service.parts.manifests.meta().range("").await?;
-        if mirror.verify(timeline, &present).await?.is_empty() {
-            return Ok(());
-        }
-        // Don't wait for a second bucket whose mirror is damaged: the damage keeps it from catching
-        // up.
-        if !target.is_second || mirror.read().await.is_ok() {
-            self.wait_for_changes(target).await?;
-        }
-        for (object, problem) in mirror.verify(timeline, &present).await? {
+        let (timeline, present) = self.present_definitions().await?;
+        for (object, problem) in self.check_mirror(target, timeline, &present).await? {
             let is_repaired = self.request.repairs
                 && mirror
                     .repair(timeline, &present, &object, target.is_second)
@@ -59,6 +49,31 @@ impl Pass<'_> {
             self.note_other(target, object, problem, repair).await;
         }
         Ok(())
+    }
+
+    /// Returns the timeline of the mirror, and all metadata.
+    pub(super) async fn present_definitions(&self) -> Result<(u64, Range), Failure> {
+        let meta = self.service.parts.manifests.meta();
+        Ok((Position::of(meta).await?.timeline, meta.range("").await?))
+    }
+
+    /// Returns the name and the problem of each damaged or missing object of a store's mirror.
+    pub(super) async fn check_mirror(
+        &self,
+        target: &Target,
+        timeline: u64,
+        present: &Range,
+    ) -> Result<Vec<(String, String)>, Failure> {
+        let mirror = Mirror::new(Arc::clone(&target.store));
+        if mirror.verify(timeline, present).await?.is_empty() {
+            return Ok(Vec::new());
+        }
+        // Don't wait for a second bucket whose mirror is damaged: the damage keeps it from catching
+        // up.
+        if !target.is_second || mirror.read().await.is_ok() {
+            self.wait_for_changes(target).await?;
+        }
+        Ok(mirror.verify(timeline, present).await?)
     }
 
     pub(super) async fn scrub_own_backups(&self) -> Result<(), Failure> {

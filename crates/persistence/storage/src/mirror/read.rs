@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// Objects with changes that are read concurrently.
-const READS: usize = 16;
+pub(super) const READS: usize = 16;
 
 /// What the objects of the newest timeline say.
 pub(super) struct LastChanges {

@@ -1,10 +1,12 @@
 //! Verifies the mirror against the metadata store, and writes it again from there.
 
+use futures::{StreamExt, stream};
 use holdfast_meta::{Range, format_level::cluster_id_in, keys};
 
 use super::{
     KeyChange, LOG_NODES, Mirror, Position, is_mirrored,
     names::{FOLDER, Name},
+    read::READS,
 };
 use crate::{StorageError, second_bucket::is_about_first_store, timeline::ServerId};
 
@@ -32,9 +34,15 @@ impl Mirror {
         let mut names = self.names().await?;
         let mut damaged = Vec::new();
         names.retain(|name| name.timeline == timeline);
-        for name in names {
-            match self.load(&name, server_of(present)).await {
-                Ok(_) | Err(StorageError::NotFound { .. }) => {}
+        let server = server_of(present);
+        let mut loads = Vec::new();
+        for name in &names {
+            loads.push(async move { (name, self.load(name, server).await.map(drop)) });
+        }
+        let mut loads = stream::iter(loads).buffered(READS);
+        while let Some((name, loaded)) = loads.next().await {
+            match loaded {
+                Ok(()) | Err(StorageError::NotFound { .. }) => {}
                 Err(error @ StorageError::Damaged { .. }) => {
                     damaged.push((name.to_string(), error.to_string()));
                 }

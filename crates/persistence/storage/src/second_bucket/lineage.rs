@@ -73,6 +73,12 @@ pub(super) fn knows(lineage: &Lineage, stamp: Stamp) -> bool {
     stamps.any(|it| it.writer == stamp.writer && it.number >= stamp.number)
 }
 
+/// Whether a bucket that was `left` with one stamp, and is `found` with another, needs no new
+/// comparison. An earlier stamp is known too, but may be followed by the records of another history.
+pub(super) fn continues(lineage: &Lineage, left: Option<Stamp>, found: Stamp) -> bool {
+    knows(lineage, found) && left.is_none_or(|it| it.number <= found.number)
+}
+
 /// Adds the next stamp of `writer`. The writer of `needed` is not forgotten.
 pub(super) fn add_stamp(lineage: &mut Lineage, writer: u64, needed: Option<Stamp>) -> Stamp {
     let stamps = &mut lineage.stamps;

@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeMap, convert::Infallible, fmt, sync::Arc, time::Duration};
 
+use holdfast_meta::MetaStore;
+use holdfast_proto::persisted::mirror::Stamp;
 use holdfast_types::{ChannelId, Failure, Lsn};
 use metrics::{counter, gauge};
 use parking_lot::Mutex;
@@ -10,7 +12,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::claim;
+use super::{claim, lineage, stamp};
 use crate::Store;
 
 /// Time between two updates of the metrics.
@@ -73,6 +75,8 @@ pub struct Progress {
     claimed: Arc<Mutex<Option<Claimed>>>,
     loss: Arc<Notify>,
     copied: Arc<Mutex<BTreeMap<ChannelId, Lsn>>>,
+    /// The stamp that the bucket had when it was last compared or stamped.
+    stamp: Arc<Mutex<Option<Stamp>>>,
 }
 
 /// A second bucket, and the cluster that has claimed it.
@@ -127,7 +131,33 @@ impl Progress {
         self.copied.lock().insert(channel, last);
     }
 
-    /// Reports that the second bucket has lost objects. The copier then lists it again, and copies what is missing.
+    /// Whether `second` still has the stamp with which the copier left it, or a later one of this
+    /// server. If not, another server has written to it, or another volume has taken its place.
+    ///
+    /// # Errors
+    /// The bucket or the metadata store is unreachable.
+    pub async fn has_own_stamp(
+        &self,
+        second: &Store,
+        meta: &dyn MetaStore,
+    ) -> Result<bool, Failure> {
+        // A stamp reaches these three places in the opposite order.
+        let left = self.stamp();
+        let found = stamp::read(second).await?;
+        let known = lineage::read(meta).await?;
+        Ok(found.is_some_and(|it| lineage::continues(&known, left, it)))
+    }
+
+    pub(super) fn stamp(&self) -> Option<Stamp> {
+        *self.stamp.lock()
+    }
+
+    pub(super) fn set_stamp(&self, stamp: Option<Stamp>) {
+        *self.stamp.lock() = stamp;
+    }
+
+    /// Reports that the second bucket is not as the copier left it. The copier then compares it with
+    /// the server again, and refuses it or copies what is missing.
     pub fn report_loss(&self) {
         self.loss.notify_waiters();
     }

@@ -16,6 +16,8 @@ use crate::{StorageError, Store, envelope};
 
 /// The name of the object with the last stamp.
 pub(super) const OBJECT: &str = "second-bucket.stamp";
+/// The problem of a second bucket that has to be compared with the server again.
+pub const CHANGED: &str = "another server has written to it, or another copy has taken its place; it is being compared with this server";
 const MAGIC: [u8; 4] = *b"HFST";
 const VERSION: u32 = 1;
 
@@ -56,12 +58,14 @@ impl Session<'_> {
     /// Makes the next stamp. It covers all that the server had before the call.
     pub(super) async fn stamp(&self) -> Result<(), Failure> {
         let _one_at_a_time = self.stamping.lock().await;
+        let left = self.parts.progress.stamp();
         let before = read(&self.second).await?;
         let stamping = lineage::update(&*self.parts.meta, |known| {
-            if known.refusal.is_some() || before.is_some_and(|it| !lineage::knows(known, it)) {
+            let is_replaced = before.is_some_and(|it| !lineage::continues(known, left, it));
+            if known.refusal.is_some() || is_replaced {
                 // The next session compares again.
                 self.parts.progress.report_loss();
-                let problem = "another server has written to it";
+                let problem = CHANGED;
                 return Err(Failure::new(Code::Unavailable, problem));
             }
             Ok(lineage::add_stamp(known, self.writer, before))
@@ -71,6 +75,8 @@ impl Session<'_> {
             .write_changes(self.mirror_timeline, self.timeline.server, vec![change])
             .await?;
         let bytes = envelope::seal(MAGIC, VERSION, &stamp.encode_to_vec());
-        Ok(self.second.put_named(OBJECT, bytes).await?)
+        self.second.put_named(OBJECT, bytes).await?;
+        self.parts.progress.set_stamp(Some(stamp));
+        Ok(())
     }
 }

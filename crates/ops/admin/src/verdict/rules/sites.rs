@@ -7,7 +7,7 @@ use holdfast_meta::topology::DEFAULT_GROUP;
 use holdfast_region::{GroupPlan, GroupStatus, Role, SiteStatus};
 use holdfast_types::shell::{operand, option};
 
-use super::Assessment;
+use super::{Assessment, UNKNOWN_AGE};
 use crate::{
     check::rules::{KEY_REMEDY, why_not_following},
     verdict::{
@@ -103,6 +103,15 @@ impl Assessment<'_> {
                 Unsafe,
                 format!("site {site}, group {}: {problem}", group.group),
                 "holdfast region status",
+            );
+        } else if group.is_lag_unknown {
+            self.concern(
+                Unknown,
+                format!(
+                    "site {site}, group {}: its lag is not known, because a clock has jumped",
+                    group.group
+                ),
+                "wait until it has caught up: holdfast region status",
             );
         }
     }
@@ -253,6 +262,9 @@ fn loss_at(other: &SiteStatus, ours: &GroupStatus) -> Option<f64> {
     match (ours.role, theirs.role) {
         (Role::Standby, Role::Primary) => Some(0.0),
         (Role::Primary, Role::Standby) if waits_for(ours, other) => Some(0.0),
+        (Role::Primary | Role::Standby, Role::Standby) if theirs.is_lag_unknown => {
+            Some(UNKNOWN_AGE.as_secs_f64())
+        }
         (Role::Primary | Role::Standby, Role::Standby) => Some(theirs.lag_seconds.max(0.001)),
         (Role::Fenced, _) | (_, Role::Fenced) | (Role::Primary, Role::Primary) => None,
     }

@@ -150,6 +150,36 @@ async fn whatever_a_snapshot_has_lost_stays_in_the_bucket() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_abandoned_copy_with_a_known_stamp_is_refused_when_it_replaces_the_bucket() {
+    let (world, _) = World::with_one_record().await;
+    let snapshot = world.snapshot().await;
+    world.write(false).await;
+    let mut world = world.go_back(snapshot).await;
+    let second = Arc::clone(&world.server.second);
+    let abandoned = copy_of(&second, "").await;
+    wipe(&second, "").await;
+    world.check_continued().await;
+    let has_own_stamp = async || {
+        let progress = &world.parts.progress;
+        let second = world.second();
+        progress.has_own_stamp(&second, &*world.parts.meta).await
+    };
+    assert!(has_own_stamp().await.unwrap());
+
+    wipe(&second, "").await;
+    for ObjectMeta { location, .. } in objects(&abandoned, "").await {
+        let bytes = abandoned.get(&location).await.unwrap().bytes().await;
+        second.put(&location, bytes.unwrap().into()).await.unwrap();
+    }
+    assert!(!has_own_stamp().await.unwrap());
+    let before = objects(&second, "").await;
+    world.create("later").await;
+    sleep(A_WHILE).await;
+    world.check_problem(RENEW_COMMAND);
+    assert_eq!(objects(&second, "").await, before);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_snapshot_that_has_lost_nothing_continues_the_bucket() {
     let (mut world, _) = World::with_one_record().await;
     let snapshot = world.snapshot().await;

@@ -94,6 +94,13 @@ fn the_loss_is_counted_in_records_while_the_site_follows() {
 }
 
 #[test]
+fn a_lag_that_is_not_known_is_not_taken_for_a_short_one() {
+    let verdict = judged(|_, west| west.groups[0].is_lag_unknown = true);
+    assert_eq!(verdict.state, Unknown);
+    assert_eq!(verdict.loss, "an unknown amount");
+}
+
+#[test]
 fn the_failover_fits_the_groups_and_the_release_of_the_site() {
     let failover = "holdfast region failover --assume-dead";
     let server = "--server http://west:1";
