@@ -27,6 +27,7 @@ from refuting_copies import (
 )
 from regions import TIMEOUT, run_regions
 from rest_rows import call, create, delete
+from second_bucket import last_record
 from server import StartFailed, wait_until
 from slow_copy import large_rows, restart
 
@@ -163,13 +164,12 @@ def test_a_standby_site_loses_its_log_files_and_archive_while_it_runs(pair):
     east, west = pair
     write(east, range(3, 6), "second")
     wait_until_whole(east)
-    wait_until("it has archived them", lambda: records(west.data_dir / "objects"), TIMEOUT)
+    store = west.data_dir / "objects"
+    wait_until("it has archived them", lambda: last_record(store, 0) >= 6, TIMEOUT)
     had = contents(east)
-    for path in records(west.data_dir / "objects") + objects(west.data_dir / "wal"):
+    for path in records(store) + objects(west.data_dir / "wal"):
         path.unlink()
-    # The new primary archives the records again from its open files. Until then, they would end with its process.
-    archived = partial(wait_until, "it has archived them again", lambda: records(west.data_dir / "objects"), TIMEOUT)
-    lose_primary(east, west, had=had, before_restart=archived)
+    lose_primary(east, west, had=had)
 
 
 def test_a_slow_standby_site_has_not_heard_of_a_user_and_a_collection(pair):

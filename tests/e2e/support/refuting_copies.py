@@ -246,7 +246,6 @@ def lose_primary(
     had: tuple | None = None,
     cause: str = "",
     before_failover: Callable = lambda: None,
-    before_restart: Callable = lambda: None,
 ) -> None:
     """Asks the verdict, destroys the primary, and holds the failover to that verdict, also after a restart."""
     had = had or contents(primary)
@@ -260,7 +259,6 @@ def lose_primary(
 
     def restarted() -> Server:
         served = contents(standby)
-        before_restart()
         standby.kill9()
         standby.start(TIMEOUT).wait_for("primary")
         assert contents(standby) == served

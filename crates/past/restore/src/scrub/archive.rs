@@ -4,6 +4,7 @@
 use std::{collections::BTreeSet, ops::RangeInclusive};
 
 use futures::{StreamExt, stream};
+use holdfast_node_api::stream_node::PositionsRequest;
 use holdfast_storage::{
     ObjectInfo, StorageError,
     archive::{Archive, ArchivedFile, ArchivedRecord},
@@ -11,7 +12,7 @@ use holdfast_storage::{
     imported,
     transfer::Throttle,
 };
-use holdfast_types::{ChannelId, Failure, Lsn, Timestamp};
+use holdfast_types::{ChannelId, Code, Failure, Lsn, Timestamp};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
@@ -19,6 +20,14 @@ use super::{
     pass::{ARRIVAL_MAX, POLL, READS, Target},
     unless_damaged,
 };
+
+/// The name and the problem under which a gap is reported.
+fn describe_gap(channel: ChannelId, first: Lsn, last: Lsn) -> (String, String) {
+    (
+        format!("archive/{channel}/{first}-{last}"),
+        format!("the archive of channel {channel} has a gap: it lacks records {first} to {last}"),
+    )
+}
 
 impl Pass<'_> {
     /// Scrubs the archive of a channel, and adds the imported files that its records name to
@@ -79,19 +88,11 @@ impl Pass<'_> {
                 has_written = true;
                 repair = (next > last).then(|| format!("copied from {source}"));
             }
-            let mut problem = format!(
-                "the archive of channel {channel} has a gap: it lacks records {first} to {last}"
-            );
+            let (object, mut problem) = describe_gap(channel, first, last);
             if target.is_second && repair.is_none() {
                 problem += "; if they were trimmed before it had them, this ends after second_bucket.retention";
             }
-            self.note_other(
-                target,
-                format!("archive/{channel}/{first}-{last}"),
-                problem,
-                repair,
-            )
-            .await;
+            self.note_other(target, object, problem, repair).await;
         }
         // The copies may have records that were purged here.
         if has_written && !target.is_second {
@@ -123,6 +124,45 @@ impl Pass<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Describes the first gap among the unflushed records that a channel's owner has archived. It
+    /// reads no file, and does not wait for the records that are on their way.
+    pub(super) async fn check_unflushed(
+        &self,
+        channel: ChannelId,
+    ) -> Result<Option<(String, String)>, Failure> {
+        let request = PositionsRequest {
+            channel: channel.0,
+            collection: 0,
+        };
+        let asking = self.service.parts.streams.channel_positions(&request);
+        let positions = timeout(ARRIVAL_MAX, asking).await.map_err(|_| {
+            let problem = format!("the owner of channel {channel} does not answer");
+            Failure::new(Code::Unavailable, problem)
+        })??;
+        let archived = Lsn(positions.archived);
+        if self.first_gap(channel, archived).await?.is_none() {
+            return Ok(None);
+        }
+        // A listing is not a snapshot, and small files may have been combined meanwhile.
+        sleep(POLL).await;
+        let gap = self.first_gap(channel, archived).await?;
+        Ok(gap.map(|it| describe_gap(channel, *it.start(), *it.end())))
+    }
+
+    /// The first unflushed records up to `last` that no file has.
+    async fn first_gap(
+        &self,
+        channel: ChannelId,
+        last: Lsn,
+    ) -> Result<Option<RangeInclusive<Lsn>>, Failure> {
+        let history = &self.first.history;
+        let archive = history.archive(channel).await?;
+        let listing = archive.list().await?;
+        let checkpoint = history.checkpoints().await?.checkpoint(channel);
+        let flushed = checkpoint.max(listing.marked());
+        Ok(listing.missing(flushed, last).into_iter().next())
     }
 
     /// The records that are needed and that no file has.

@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeSet, sync::atomic::Ordering::Relaxed, time::Duration};
 
+use futures::future::try_join_all;
 use holdfast_node_api::coordinator::{ScrubFinding, ScrubReport, ScrubRequest};
 use holdfast_types::{Code, Failure};
 
@@ -11,7 +12,7 @@ use crate::RestoreService;
 
 impl RestoreService {
     /// Reports the damage that is known. Lists the files of all collections first, unless a pass
-    /// that began within `age_max` has done so. With a new listing, it also checks the mirror.
+    /// that began within `age_max` has done so. With a new listing, it also checks the mirror and the archive.
     pub(super) async fn known_damage(&self, age_max: Duration) -> Result<ScrubReport, Failure> {
         let scrubber = &self.scrubber;
         let Some(parts) = scrubber.parts.lock().clone() else {
@@ -22,7 +23,7 @@ impl RestoreService {
         let since = clock.monotonic().saturating_sub(age_max);
         let is_outdated = || scrubber.listed.lock().is_none_or(|began| began < since);
         let mut unchecked = Vec::new();
-        let mut of_mirror = Vec::new();
+        let mut for_start = Vec::new();
         if is_outdated() {
             let _turn = scrubber.listing.lock().await;
             if is_outdated() {
@@ -32,12 +33,12 @@ impl RestoreService {
                 };
                 let mut pass = Pass::new(self, request);
                 pass.reads_new = false;
-                let (listed, mirror) = tokio::join!(pass.run(), Box::pin(self.mirror_damage()));
+                let (listed, checked) = tokio::join!(pass.run(), Box::pin(self.damage_for_start()));
                 unchecked = listed.unchecked;
-                match mirror {
-                    Ok(found) => of_mirror = found,
+                match checked {
+                    Ok(found) => for_start = found,
                     Err(failure) => {
-                        unchecked.push(format!("the definitions in the store: {failure}"));
+                        unchecked.push(format!("the schemas and the archive: {failure}"));
                     }
                 }
             }
@@ -45,7 +46,7 @@ impl RestoreService {
         // A lost folder has very many findings, and one for each collection says enough.
         let mut seen = BTreeSet::new();
         let mut findings = parts.findings.in_store();
-        findings.append(&mut of_mirror);
+        findings.append(&mut for_start);
         findings.retain(|it| seen.insert(it.collections.clone()));
         let listed = *scrubber.listed.lock();
         let listed_ago = listed.map(|began| clock.monotonic().saturating_sub(began));
@@ -58,11 +59,15 @@ impl RestoreService {
         })
     }
 
-    /// What a start without the metadata store would miss in the store's copy of the definitions.
-    async fn mirror_damage(&self) -> Result<Vec<ScrubFinding>, Failure> {
+    /// What the store lacks of the definitions and the unflushed records. A running process does not
+    /// read them, so their loss would show only at a start without the metadata or the log.
+    async fn damage_for_start(&self) -> Result<Vec<ScrubFinding>, Failure> {
         let pass = Pass::new(self, ScrubRequest::default());
         let (timeline, present) = pass.present_definitions().await?;
-        let damaged = pass.check_mirror(&pass.first, timeline, &present).await?;
+        let mut damaged = pass.check_mirror(&pass.first, timeline, &present).await?;
+        let channels = self.parts.channels.now().into_iter();
+        let checks = Vec::from_iter(channels.map(|it| pass.check_unflushed(it)));
+        damaged.extend(try_join_all(checks).await?.into_iter().flatten());
         let findings = damaged.into_iter().map(|(object, problem)| ScrubFinding {
             object,
             problem,
