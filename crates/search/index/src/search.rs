@@ -84,6 +84,19 @@ impl DistanceRange {
         to: Bound::Unbounded,
     };
 
+    /// The part of this range that is not beyond `bound`.
+    #[must_use]
+    pub fn up_to(mut self, bound: f32) -> Self {
+        let end = match self.to {
+            Bound::Included(end) | Bound::Excluded(end) => end,
+            Bound::Unbounded => f32::INFINITY,
+        };
+        if bound < end {
+            self.to = Bound::Included(bound);
+        }
+        self
+    }
+
     /// Whether a hit at this distance may be returned.
     #[must_use]
     #[inline]

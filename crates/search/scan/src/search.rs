@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Instant};
 use holdfast_index::{BATCH_QUERIES, Cancel, QueryVector};
 use holdfast_runtime::CpuPool;
 use holdfast_segment::{
-    Candidates, Hit, SealedSegment, SearchSpec, SearchWork, best_of_candidates,
+    Bounds, Candidates, Hit, SealedSegment, SearchSpec, SearchWork, best_of_candidates,
 };
 use holdfast_storage::Prefetcher;
 use holdfast_types::Failure;
@@ -185,7 +185,7 @@ impl<S: Readable> Search<S> {
         let prefetch = |ranges: &mut dyn Iterator<Item = &[u8]>| prefetcher.prefetch(ranges);
         let started = self.start_timing();
         let found = if let (Some(sealed), None) = (segment.sealed(), &spec.group_by) {
-            let find = || sealed.candidates(spec, self.rows, &prefetch, cancel);
+            let find = || sealed.candidates(spec, self.rows, &Bounds::NONE, &prefetch, cancel);
             let mut candidates = read_files(sealed, find)?;
             candidates.work.time = started.map(|at| at.elapsed()).unwrap_or_default();
             Some((segment, candidates))

@@ -7,6 +7,7 @@
 //! | module                       | what it does                                              |
 //! |------------------------------|-----------------------------------------------------------|
 //! | [`spec`]                     | requests to segments, and their results                   |
+//! | [`bounds`]                   | what visited segments tell the later ones of a search     |
 //! | [`error`]                    | errors of segments                                        |
 //! | [`explain`]                  | what a search did in each segment                         |
 //! | [`growing`]                  | a segment in memory, to which rows are appended           |
@@ -41,6 +42,7 @@
 //! | `sparse_column`              | the columns of sparse vectors                             |
 
 mod binary_search;
+pub mod bounds;
 pub mod build;
 mod built_on_use;
 mod by_element;
@@ -82,6 +84,7 @@ mod timestamps;
 mod vectors;
 mod write;
 
+pub use bounds::Bounds;
 pub use build::{GraphOptions, MergeSource, build_index, build_merged_index};
 pub use cancel::{CancelOnDrop, cancellable};
 pub use cell::Cell;

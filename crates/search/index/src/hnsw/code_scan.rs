@@ -84,8 +84,11 @@ impl Search<'_> {
                 nearest.offer(candidate);
             }
         }
-        let last = nearest.last_distance();
-        last.map_or(f32::INFINITY, |last| last + margin_at(last, by_codes))
+        let last = nearest.last_distance().unwrap_or(f32::INFINITY);
+        match last.min(self.bound) {
+            f32::INFINITY => f32::INFINITY,
+            last => last + margin_at(last, by_codes),
+        }
     }
 
     /// The allowed nodes that 1-bit codes do not rule out, with their distances by 8-bit codes.

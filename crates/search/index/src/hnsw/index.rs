@@ -81,7 +81,8 @@ enum Wanted<'a> {
     /// Hits with exact distances in this range. The callback is the `read_ahead` of
     /// [`HnswIndex::search_reading_ahead`].
     Hits(&'a DistanceRange, Option<&'a dyn Fn(u32)>),
-    Estimates,
+    /// Candidates, which need not include the rows beyond this bound.
+    Estimates(f32),
     Beam,
 }
 
@@ -462,13 +463,14 @@ impl HnswIndex {
 
     /// Returns the candidates that [`Self::search`] would rescore, with estimated distances.
     /// Vectors are read only for rows whose codes are unreliable, or for all candidates if the
-    /// index has no codes.
+    /// index has no codes. Rows beyond `bound` may be left out, so that fewer than `k` remain.
     ///
     /// # Errors
     /// [`Cancelled`] soon after `cancel` is set.
     ///
     /// # Panics
     /// Like [`Self::search`].
+    #[expect(clippy::too_many_arguments, reason = "the arguments of `search`")]
     pub fn estimate(
         &self,
         data: &VectorData<'_>,
@@ -476,10 +478,11 @@ impl HnswIndex {
         k: usize,
         effort: HnswEffort,
         allow: AllowedRows<'_>,
+        bound: f32,
         cancel: &Cancel,
     ) -> Result<(Estimates, SearchStats), Cancelled> {
         let wanted = match self.codes {
-            Some(_) => Wanted::Estimates,
+            Some(_) => Wanted::Estimates(bound),
             None => Wanted::Hits(&DistanceRange::ALL, None),
         };
         self.run(data, query, k, effort, allow, wanted, cancel)
@@ -534,7 +537,7 @@ impl HnswIndex {
         let tuning = self.tuning(data, &drop);
         let (within, read_ahead) = match wanted {
             Wanted::Hits(within, read_ahead) => (within, read_ahead),
-            Wanted::Estimates | Wanted::Beam => (&DistanceRange::ALL, None),
+            Wanted::Estimates(_) | Wanted::Beam => (&DistanceRange::ALL, None),
         };
         let (ef, target) = match tuning.effort_for(query, effort) {
             HnswEffort::Beam(ef) => (tuning.width(k, ef), None),
@@ -554,8 +557,12 @@ impl HnswIndex {
             target,
             allow,
             within,
+            bound: match wanted {
+                Wanted::Estimates(bound) => bound,
+                Wanted::Hits(..) | Wanted::Beam => f32::INFINITY,
+            },
             read_ahead,
-            only_estimates: matches!(wanted, Wanted::Estimates | Wanted::Beam),
+            only_estimates: matches!(wanted, Wanted::Estimates(_) | Wanted::Beam),
             only_beam: matches!(wanted, Wanted::Beam),
             cancel,
             distances: Cell::new(0),

@@ -64,6 +64,8 @@ pub(super) struct Search<'a> {
     pub(super) target: Option<RecallTarget>,
     pub(super) allow: AllowedRows<'a>,
     pub(super) within: &'a DistanceRange,
+    /// Rows beyond this distance may be left out, because other segments have enough nearer ones.
+    pub(super) bound: f32,
     /// Whether to return only estimates, which the caller rescores with the vectors.
     pub(super) only_estimates: bool,
     /// Whether to return the first walk's beam as the candidates, without further effort.

@@ -9,8 +9,8 @@ use std::{ops::Range, sync::Arc, time::Instant};
 use holdfast_index::Cancel;
 use holdfast_runtime::CpuPool;
 use holdfast_segment::{
-    Candidates, Hit, SealedSegment, SearchSpec, SearchWork, SegmentError, best_of_candidates,
-    blocks_of_likely_hits, merge_hit_lists,
+    Bounds, Candidates, Hit, SealedSegment, SearchSpec, SearchWork, SegmentError,
+    best_of_candidates, blocks_of_likely_hits, merge_hit_lists,
 };
 use holdfast_storage::Prefetcher;
 use holdfast_types::Failure;
@@ -120,7 +120,9 @@ impl Part {
         let prefetch = |ranges: &mut dyn Iterator<Item = &[u8]>| prefetcher.prefetch(ranges);
         let found = match self.rows.clone() {
             Some(rows) => self.segment.search_part(spec, rows, cancel)?,
-            None => (self.segment).candidates(spec, rows_searched, &prefetch, cancel)?,
+            None => {
+                (self.segment).candidates(spec, rows_searched, &Bounds::NONE, &prefetch, cancel)?
+            }
         };
         explain(spec, [found.work], started);
         Ok(found)

@@ -1,13 +1,13 @@
 //! Vector searches of a growing segment, which compare the allowed rows chunk by chunk.
 
-use std::{borrow::Cow, cell::Cell, ops::Bound, time::Duration};
+use std::{borrow::Cow, cell::Cell, time::Duration};
 
 use holdfast_index::{AllowedRows, BATCH_QUERIES, BitSet, Cancel, FlatCodes, Neighbor};
 use holdfast_types::CollectionSchema;
 
 use super::{GrowingSegment, chunk::Chunk};
 use crate::{
-    GroupValue, Hit, Method, SearchSpec, SearchWork, SegmentError,
+    Bounds, GroupValue, Hit, Method, SearchSpec, SearchWork, SegmentError,
     by_element::{Numbering, elements_of},
     filter::dictionary::GroupingRound,
     grouping, rows, table,
@@ -83,6 +83,20 @@ impl GrowingSegment {
         spec: &SearchSpec,
         cancel: &Cancel,
     ) -> Result<(Vec<Vec<Hit>>, SearchWork), SegmentError> {
+        self.search_bounded(spec, &Bounds::NONE, cancel)
+    }
+
+    /// Like [`Self::search_explained`], but rows beyond `bounds` may be left out. A search with
+    /// `group_by` must have no bounds.
+    ///
+    /// # Errors
+    /// As [`Self::search`].
+    pub fn search_bounded(
+        &self,
+        spec: &SearchSpec,
+        bounds: &Bounds,
+        cancel: &Cancel,
+    ) -> Result<(Vec<Vec<Hit>>, SearchWork), SegmentError> {
         let schema = self.read_schema.get();
         let field = rows::check_search(&schema, spec)?;
         if spec.metric.is_max_sim() {
@@ -139,10 +153,10 @@ impl GrowingSegment {
                 }
             }
         }
-        for (query, of_batch) in spec.queries.iter().zip(batch) {
+        for (at, (query, of_batch)) in spec.queries.iter().zip(batch).enumerate() {
             let nearest = |k: usize, full: &[GroupValue]| -> Result<Vec<Neighbor>, SegmentError> {
                 let mut found = Vec::new();
-                let mut within = spec.within;
+                let mut within = spec.within.up_to(bounds.of(at));
                 for part in &searched {
                     let positions = part.outside_groups(&schema, spec, full, k, cancel)?;
                     distances.update(|sum| sum + positions.count());
@@ -160,7 +174,7 @@ impl GrowingSegment {
                     keep_nearest(&mut found, &near, part.base, k);
                     // Later chunks need not compare what is farther than the last hit.
                     if let Some(last) = found.last().filter(|_| found.len() == k) {
-                        within.to = Bound::Included(last.distance);
+                        within = within.up_to(last.distance);
                     }
                 }
                 Ok(found)

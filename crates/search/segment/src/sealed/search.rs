@@ -18,7 +18,7 @@ use super::{
     visibility::RowSet,
 };
 use crate::{
-    FilterMethod, GroupValue, Hit, SearchSpec, SearchWork, SegmentError, TermSpec,
+    Bounds, FilterMethod, GroupValue, Hit, SearchSpec, SearchWork, SegmentError, TermSpec,
     by_element::Numbering, error::all, explain::FilterTrace, filter::dictionary::GroupingRound,
     grouping, rows, vectors::VectorColumn,
 };
@@ -177,7 +177,7 @@ impl SealedSegment {
 
     /// The first step of a search without `group_by`: the rows that may be hits, for
     /// [`crate::best_of_candidates`]. `rows_searched` is the number of live rows in all segments of the
-    /// search.
+    /// search. Rows beyond `bounds` may be left out.
     ///
     /// # Errors
     /// As [`Self::search`].
@@ -185,6 +185,7 @@ impl SealedSegment {
         &self,
         spec: &SearchSpec,
         rows_searched: usize,
+        bounds: &Bounds,
         prefetch: Prefetch<'_>,
         cancel: &Cancel,
     ) -> Result<Candidates, SegmentError> {
@@ -212,8 +213,9 @@ impl SealedSegment {
             search.prefetch = if_needed(prefetch);
         }
         search.prepare_scan(self.flat_codes(spec), prefetch);
-        let lists = spec.queries.iter();
-        let lists = lists.map(|query| search.candidates(query, beam, prefetch));
+        let lists = spec.queries.iter().enumerate();
+        let lists =
+            lists.map(|(at, query)| search.candidates(query, beam, bounds.of(at), prefetch));
         Ok(Candidates {
             lists: match search.plan {
                 Plan::Flat if !column.is_ranged() && search.codes.is_none() => {

@@ -86,11 +86,12 @@ impl<'a> VectorSearch<'a> {
         }
     }
 
-    /// The allowed rows that may be hits.
+    /// The allowed rows that may be hits. Those beyond `bound` may be left out.
     pub(super) fn candidates(
         &self,
         query: &QueryVector,
         beam: Option<Beam>,
+        bound: f32,
         prefetch: Prefetch<'_>,
     ) -> Result<Estimates, SegmentError> {
         if let Some(hits) = self.few_within_radius(query)? {
@@ -98,11 +99,15 @@ impl<'a> VectorSearch<'a> {
         }
         let k = self.spec.top_k;
         let (wanted, limit) = beam.map_or((k, k), |beam| (beam.hits_max.min(k), beam.limit));
-        let Some(found) = self.estimated(query, wanted, graph_effort(self.spec, limit))? else {
+        if matches!(self.plan, Plan::Flat) {
+            return self.flat(query, k, bound).map(Estimates::from);
+        }
+        let effort = graph_effort(self.spec, limit);
+        let Some(found) = self.estimated(query, wanted, effort, bound)? else {
             return self.nearest(query, k).map(Estimates::from);
         };
-        if found.len() < wanted.min(self.passing) {
-            return self.flat(query, k).map(Estimates::from);
+        if bound == f32::INFINITY && found.len() < wanted.min(self.passing) {
+            return self.flat(query, k, bound).map(Estimates::from);
         }
         if found.len() <= Candidates::count_max(k) {
             return Ok(found);
@@ -155,6 +160,7 @@ impl<'a> VectorSearch<'a> {
         query: &QueryVector,
         k: usize,
         effort: HnswEffort,
+        bound: f32,
     ) -> Result<Option<Estimates>, SegmentError> {
         // Only exact distances tell which rows are beyond a lower bound.
         let (Plan::Index(index), Bound::Unbounded) = (&self.plan, self.spec.within.from) else {
@@ -164,7 +170,7 @@ impl<'a> VectorSearch<'a> {
             VectorIndex::Hnsw(graph) => {
                 let data = self.column.data()?;
                 let (found, stats) =
-                    graph.estimate(&data, query, k, effort, self.allow(), self.cancel)?;
+                    graph.estimate(&data, query, k, effort, self.allow(), bound, self.cancel)?;
                 self.count(stats.method.into(), stats.distances);
                 Ok(Some(found))
             }
@@ -204,12 +210,12 @@ impl<'a> VectorSearch<'a> {
     ) -> Result<Vec<Neighbor>, SegmentError> {
         match self.plan {
             Plan::Nothing => Ok(Vec::new()),
-            Plan::Flat => self.flat(query, k),
+            Plan::Flat => self.flat(query, k, f32::INFINITY),
             Plan::Index(index) => {
                 let found = self.indexed(index, query, k)?;
                 match found {
                     Some(found) => Ok(found),
-                    None => self.flat(query, k),
+                    None => self.flat(query, k, f32::INFINITY),
                 }
             }
         }
@@ -234,7 +240,13 @@ impl<'a> VectorSearch<'a> {
         }
     }
 
-    fn flat(&self, query: &QueryVector, k: usize) -> Result<Vec<Neighbor>, SegmentError> {
+    /// The `k` nearest allowed rows, without an index. Those beyond `bound` may be left out.
+    fn flat(
+        &self,
+        query: &QueryVector,
+        k: usize,
+        bound: f32,
+    ) -> Result<Vec<Neighbor>, SegmentError> {
         self.count(Method::ExactScan, self.passing as u64);
         let allowed = self.allowed.some();
         let positions = allowed.map(|bits| self.column.allowed_positions(bits));
@@ -246,7 +258,15 @@ impl<'a> VectorSearch<'a> {
         };
         let SearchSpec { metric, within, .. } = self.spec;
         let data = self.column.data()?;
-        let found = codes.search(&data, query, *metric, allow, k, within, self.cancel)?;
+        let found = codes.search(
+            &data,
+            query,
+            *metric,
+            allow,
+            k,
+            &within.up_to(bound),
+            self.cancel,
+        )?;
         Ok(self.column.to_rows(found))
     }
 

@@ -81,6 +81,7 @@ impl Rows {
                 target: recall.map(|recall| RecallTarget { recall, limit: 10 }),
                 allow,
                 within,
+                bound: f32::INFINITY,
                 only_estimates: false,
                 only_beam: false,
                 read_ahead: None,

@@ -5,7 +5,7 @@ use std::{cell::Cell, ops::Bound};
 use holdfast_index::{Estimate, Estimates};
 
 use super::*;
-use crate::{Hit, Method, SearchSpec, SearchWork, fixture::query_vector};
+use crate::{Bounds, Hit, Method, SearchSpec, SearchWork, fixture::query_vector};
 
 const SEGMENTS: i64 = 6;
 const ROWS: i64 = 1_500;
@@ -60,7 +60,7 @@ fn together(
     let prefetch =
         |ranges: &mut dyn Iterator<Item = &[u8]>| named.set(named.get() + ranges.count());
     let find = |s: &SealedSegment| {
-        s.candidates(spec, rows_searched, &prefetch, cancel)
+        s.candidates(spec, rows_searched, &Bounds::NONE, &prefetch, cancel)
             .unwrap()
     };
     let mut found: Vec<Candidates> = segments.iter().map(find).collect();
@@ -176,7 +176,9 @@ fn a_segment_whose_estimates_are_far_off_is_searched_again() {
         distance: 0.0,
         margin: 0.01,
     });
-    let mut candidates = segment.candidates(&spec, 0, &|_| (), cancel).unwrap();
+    let mut candidates = segment
+        .candidates(&spec, 0, &Bounds::NONE, &|_| (), cancel)
+        .unwrap();
     candidates.lists = vec![Estimates {
         exact: Vec::new(),
         estimated: estimated.collect(),

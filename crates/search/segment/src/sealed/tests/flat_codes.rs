@@ -24,7 +24,9 @@ fn segment_and_search(metric: Metric) -> (Arc<SealedSegment>, SearchSpec) {
 }
 
 fn search(segment: &SealedSegment, spec: &SearchSpec, cancel: &Cancel) -> Vec<Vec<Hit>> {
-    let mut found = segment.candidates(spec, 0, &|_| (), cancel).unwrap();
+    let mut found = segment
+        .candidates(spec, 0, &crate::Bounds::NONE, &|_| (), cancel)
+        .unwrap();
     best_of_candidates(&mut [(segment, &mut found)], spec, &|_| (), cancel).unwrap()
 }
 

@@ -184,7 +184,13 @@ fn in_steps(
         found.push(segment.search_part(spec, part, cancel)?);
     }
     if found.is_empty() {
-        found.push(segment.candidates(spec, segment.len(), &|_| (), cancel)?);
+        found.push(segment.candidates(
+            spec,
+            segment.len(),
+            &crate::Bounds::NONE,
+            &|_| (),
+            cancel,
+        )?);
     }
     let mut parts: Vec<_> = found.iter_mut().map(|found| (segment, found)).collect();
     best_of_candidates(&mut parts, spec, &|_| (), cancel)
