@@ -5,9 +5,9 @@ use std::{ops::Bound, sync::LazyLock};
 use arrow_array::{ArrayRef, Float64Array, StringArray};
 use holdfast_index::{
     AllowedRows, BitSet, BuildProgress, Cancel, DistanceRange, HnswIndex, HnswParams, IvfIndex,
-    IvfParams, IvfSearch, QueryVector, ReadError, ScalarIndex, ScalarIndexKind, SparseIndex,
-    SparseRows, SparseScoring, SparseValues, VectorData, build_hnsw, build_ivf, build_scalar,
-    build_sparse, exact_distances, lay_out_fast,
+    IvfParams, IvfSearch, QueryVector, ReadError, RecallTarget, ScalarIndex, ScalarIndexKind,
+    SparseIndex, SparseRows, SparseScoring, SparseValues, VectorData, build_hnsw, build_ivf,
+    build_scalar, build_sparse, exact_distances, lay_out_fast,
 };
 use holdfast_types::{Metric, Value};
 
@@ -151,7 +151,7 @@ fn search_lists(index: &IvfIndex, values: &[f32]) {
             let search = IvfSearch {
                 k: 5,
                 nprobe,
-                recall: Some(0.9),
+                recall: Some(RecallTarget::new(0.9, 5)),
                 allow,
                 passing,
                 rows: None,

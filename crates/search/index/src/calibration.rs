@@ -63,12 +63,25 @@ pub struct RecallTarget {
     pub recall: f32,
     /// The `k` of recall@k: the number of nearest rows that count.
     pub limit: usize,
+    /// The share of the calibrated search width that the queries need: above 0, and at most 1.
+    /// Calibration provides for hard queries, so most real ones reach the recall with less.
+    pub effort: f32,
 }
 
 impl RecallTarget {
     /// From this recall on, an index compares the codes of all its rows. That also finds the rows to
     /// which a graph has no good links.
     pub const SCAN: f32 = 0.999_95;
+
+    /// A target with the calibrated effort.
+    #[must_use]
+    pub const fn new(recall: f32, limit: usize) -> Self {
+        Self {
+            recall,
+            limit,
+            effort: 1.0,
+        }
+    }
 }
 
 /// The beam width or the number of lists at a step.
@@ -135,7 +148,7 @@ impl Rule {
     }
 
     pub(crate) fn typical_width(&self) -> usize {
-        (self.typical * STEP).exp().round() as usize
+        ((self.typical * STEP).exp().round() as usize).max(1)
     }
 
     fn numbers(self) -> [f32; 4] {
@@ -164,6 +177,17 @@ impl Rule {
         let steps = (stricter / CONFIDENCE_PER_WIDTH + WIDTH_PER_LIMIT * more.ln()) / STEP;
         Self {
             confidence: self.confidence + stricter + WIDTH_WEIGHT * more.ln(),
+            caution: self.caution,
+            first: self.first + steps,
+            typical: self.typical + steps,
+        }
+    }
+
+    /// The rule for searches that are about `effort` times as wide.
+    fn scaled(self, effort: f32) -> Self {
+        let steps = effort.ln() / STEP;
+        Self {
+            confidence: self.confidence + CONFIDENCE_PER_WIDTH * effort.ln(),
             caution: self.caution,
             first: self.first + steps,
             typical: self.typical + steps,
@@ -201,13 +225,15 @@ impl Calibration {
         measured.map_or_else(|| Cow::Owned(Self::cautious()), Cow::Borrowed)
     }
 
-    /// The rule for finding this share of the `limit` nearest rows.
-    pub(crate) fn rule(&self, recall: f32, limit: usize) -> Rule {
+    /// The rule for reaching `target` among the `depth` nearest rows. With a filter, those are more
+    /// than the target's limit.
+    pub(crate) fn rule(&self, target: RecallTarget, depth: usize) -> Rule {
+        let RecallTarget { recall, effort, .. } = target;
         if recall >= RecallTarget::SCAN {
             return Rule::of_numbers([0.0, 0.0, SCAN_STEP, SCAN_STEP]);
         }
         let missed = (1.0 - recall).max(f32::EPSILON);
-        let limit = limit as f32;
+        let limit = depth as f32;
         let limits = LIMITS.map(|limit| limit as f32);
         let (row, down) = locate(&limits, limit);
         let (column, right) = locate(&MISSED, missed);
@@ -217,6 +243,7 @@ impl Calibration {
         let more = limit / limits[LIMITS.len() - 1];
         let rule = in_row(row).towards(in_row(row + 1), down);
         rule.extrapolated(fewer.max(1.0), more.max(1.0))
+            .scaled(effort)
     }
 
     /// Decides whether to stop, widen or scan after `step`. `last_step` is the step that costs as

@@ -6,7 +6,8 @@ use arrow_array::RecordBatch;
 use bytes::Bytes;
 use holdfast_expr::{FieldAccess, PathStep, Predicate};
 use holdfast_index::{
-    DistanceRange, HnswLayout, HnswParams, IvfParams, QueryVector, ScalarIndexKind, SparseScoring,
+    DistanceRange, HnswLayout, HnswParams, IvfParams, QueryVector, RecallTarget, ScalarIndexKind,
+    SparseScoring,
 };
 use holdfast_types::{
     CollectionSchema, FieldId, FileRole, IndexId, Metric, MinHashParams, Pk, PkList, RowIdx,
@@ -73,6 +74,9 @@ pub struct SearchParams {
     /// The recall target, for a graph without `ef` or an IVF index without `nprobe`. `None` means a
     /// fixed effort.
     pub recall: Option<f32>,
+    /// The share of the calibrated effort that is made for `recall`: above 0, and at most 1. `None`
+    /// means all of it.
+    pub effort: Option<f32>,
     /// Sparse: share of the query's entries to leave out, those with the smallest values. In
     /// `0.0..1.0`.
     pub drop_ratio_search: f32,
@@ -102,6 +106,16 @@ pub struct MaxSimParams {
 impl SearchParams {
     /// The beam width without `ef` and `recall`, unless `top_k` is larger.
     pub const EF_DEFAULT: usize = 64;
+
+    /// The recall target for `limit` hits, if the search has one.
+    #[must_use]
+    pub fn target(&self, limit: usize) -> Option<RecallTarget> {
+        self.recall.map(|recall| RecallTarget {
+            recall,
+            limit,
+            effort: self.effort.unwrap_or(1.0),
+        })
+    }
 }
 
 /// Grouping of hits.

@@ -412,6 +412,7 @@ fn search_to_wire(spec: &SearchSpec) -> Result<pb::SearchSpec, Failure> {
                 ef,
                 nprobe,
                 recall,
+                effort,
                 drop_ratio_search,
                 exact,
                 visits_all,
@@ -435,6 +436,7 @@ fn search_to_wire(spec: &SearchSpec) -> Result<pb::SearchSpec, Failure> {
         ef: ef.map(|ef| ef as u64),
         nprobe: nprobe.map(|n| n as u64),
         recall: *recall,
+        effort: *effort,
         drop_ratio_search: *drop_ratio_search,
         exact: *exact,
         visits_all: *visits_all,
@@ -475,6 +477,7 @@ fn search_from_wire(wire: pb::SearchSpec) -> Result<SearchSpec, Malformed> {
         ef,
         nprobe,
         recall,
+        effort,
         drop_ratio_search,
         exact,
         visits_all,
@@ -501,6 +504,9 @@ fn search_from_wire(wire: pb::SearchSpec) -> Result<SearchSpec, Malformed> {
     if recall.is_some_and(|recall| !(0.0..=1.0).contains(&recall)) {
         return Err(Malformed::new("recall", "not in 0..=1"));
     }
+    if effort.is_some_and(|effort| !(f32::MIN_POSITIVE..=1.0).contains(&effort)) {
+        return Err(Malformed::new("effort", "not above 0 and at most 1"));
+    }
     if !(0.0..1.0).contains(&drop_ratio_search) {
         return Err(Malformed::new("drop_ratio_search", "not in 0..1"));
     }
@@ -517,6 +523,7 @@ fn search_from_wire(wire: pb::SearchSpec) -> Result<SearchSpec, Malformed> {
             ef: ef.map(|ef| size("ef", ef)).transpose()?,
             nprobe: nprobe.map(|n| size("nprobe", n)).transpose()?,
             recall,
+            effort,
             drop_ratio_search,
             exact,
             visits_all,

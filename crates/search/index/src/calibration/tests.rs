@@ -69,7 +69,10 @@ fn impossible_numbers_are_refused() {
 
 #[test]
 fn higher_targets_and_limits_take_wider_searches() {
-    let width = |recall, limit| Calibration::cautious().rule(recall, limit).typical_width();
+    let width = |recall, limit| {
+        let rule = Calibration::cautious().rule(RecallTarget::new(recall, limit), limit);
+        rule.typical_width()
+    };
     let by_recall = [0.1, 0.8, 0.97, 0.99, 0.9999, 1.0].map(|recall| width(recall, 10));
     let by_limit = [1, 30, 100, 1_000].map(|limit| width(0.98, limit));
     assert!(by_recall.is_sorted_by(|a, b| a < b), "{by_recall:?}");
@@ -86,10 +89,7 @@ fn an_older_file_serves_and_gets_the_rules_that_a_new_one_has() {
     let cancel = &Cancel::new();
     let allow = AllowedRows::All;
     let all = &DistanceRange::ALL;
-    let effort = HnswEffort::Recall(RecallTarget {
-        recall: 0.95,
-        limit: 10,
-    });
+    let effort = HnswEffort::Recall(RecallTarget::new(0.95, 10));
     let distances_in = |index: &HnswIndex| {
         let mut right = 0;
         let mut distances = 0;

@@ -48,18 +48,13 @@ impl HnswIndex {
     /// number of rows that pass the filter.
     #[must_use]
     pub fn cost_of_target(&self, target: RecallTarget, allowed: usize) -> usize {
-        let rule = self
-            .rules()
-            .rule(target.recall, self.depth(target.limit, allowed));
+        let rule = self.rules().rule(target, self.depth(target.limit, allowed));
         rule.typical_width().saturating_mul(ROWS_PER_SLOT)
     }
 
     /// The beam width for a target in a range with a lower bound, where walks can't judge their hits.
     pub(super) fn width_in_range(&self, target: RecallTarget) -> usize {
-        let typical = self
-            .rules()
-            .rule(target.recall, target.limit)
-            .typical_width();
+        let typical = self.rules().rule(target, target.limit).typical_width();
         if step_of(typical) >= last_step(self.len()) {
             self.len()
         } else {
@@ -116,7 +111,7 @@ impl Search<'_> {
             _ => Some(BlockUse::Screening),
         };
         let last = self.last_step_of(block_use);
-        let expected = rules.rule(target.recall, index.depth(limit, allowed));
+        let expected = rules.rule(target, index.depth(limit, allowed));
         let mut step = step_of(index.depth(wanted, allowed).max(JUDGED)).max(expected.first_step());
         // The typical width is a mean, which a few long walks raise. Those end in a scan anyway.
         if step.max(step.midpoint(step_of(expected.typical_width()) + 1)) >= last {
@@ -143,7 +138,7 @@ impl Search<'_> {
                     .count()
                     + 1;
                 judge.look_at(beam);
-                let rule = rules.rule(target.recall, depth);
+                let rule = rules.rule(target, depth);
                 rules.next(&rule, judge.evidence(&hits, limit), step, last)
             };
             match next {

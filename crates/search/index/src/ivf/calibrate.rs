@@ -8,8 +8,8 @@ use super::{index::IvfIndex, probe, search::IvfSearch};
 use crate::{
     allow::AllowedRows,
     calibration::{
-        self, Calibration, Evidence, JUDGED, LIMITS, Observed, ROWS_MIN, Rule, Sample, Samples,
-        SharedDirection, Trace, step_of, width_at,
+        self, Calibration, Evidence, JUDGED, LIMITS, Observed, ROWS_MIN, RecallTarget, Rule,
+        Sample, Samples, SharedDirection, Trace, step_of, width_at,
     },
     error::BuildError,
     file::Kind,
@@ -81,12 +81,10 @@ impl IvfIndex {
         Ok(())
     }
 
-    /// About how many lists a search for `k` of `passing` rows scans to reach a recall.
+    /// About how many lists a search among `passing` rows scans to reach a target.
     #[must_use]
-    pub fn typical_lists(&self, recall: f32, k: usize, passing: usize) -> usize {
-        self.rule(recall, k, passing)
-            .typical_width()
-            .min(self.lists())
+    pub fn typical_lists(&self, target: RecallTarget, passing: usize) -> usize {
+        self.rule(target, passing).typical_width().min(self.lists())
     }
 
     /// Returns the raised target that a search for `query` must use to really reach `recall`.
@@ -102,12 +100,12 @@ impl IvfIndex {
         direction.target_for(&float_query(query, Metric::Ip), recall)
     }
 
-    pub(super) fn rule(&self, recall: f32, k: usize, passing: usize) -> Rule {
+    pub(super) fn rule(&self, target: RecallTarget, passing: usize) -> Rule {
         // Cap the depth: the lists needed grow more slowly than the hits, and the evidence shows
         // when more lists are needed.
-        let depth = k.saturating_mul(self.len()) / passing.max(1);
+        let depth = target.limit.saturating_mul(self.len()) / passing.max(1);
         self.rules()
-            .rule(recall, depth.min(LIMITS[LIMITS.len() - 1]))
+            .rule(target, depth.min(LIMITS[LIMITS.len() - 1]))
     }
 
     pub(super) fn rules(&self) -> Cow<'_, Calibration> {

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     allow::AllowedRows,
-    calibration::{JUDGED, Next, Rule, step_of, width_at},
+    calibration::{JUDGED, Next, RecallTarget, Rule, step_of, width_at},
     estimates::Estimate,
     kernel::{
         codes::CodeQuery,
@@ -216,10 +216,13 @@ pub(super) fn candidates(
     effort: Effort,
     cancel: &Cancel,
 ) -> Result<Option<Candidates>, ReadError> {
-    let recall = search
+    let target = search
         .recall
         .filter(|_| search.nprobe.is_none() && effort == Effort::Asked)
-        .map(|recall| index.target_for(query, recall));
+        .map(|target| RecallTarget {
+            recall: index.target_for(query, target.recall),
+            ..target
+        });
     let Some(query) = Query::new(index, query) else {
         return Ok(None);
     };
@@ -231,7 +234,7 @@ pub(super) fn candidates(
     let to = scaled(search.within.to, f32::INFINITY);
     let all = index.nlist.min(index.lists());
     let has_start = from > f32::NEG_INFINITY;
-    let rule = recall.map(|recall| index.rule(recall, search.k, search.passing));
+    let rule = target.map(|target| index.rule(target, search.passing));
     // A range search may have too few hits for the stopping rule, so it starts with a fixed number
     // of lists.
     let (rule, default) = match rule {
@@ -243,7 +246,7 @@ pub(super) fn candidates(
     };
     let usual = if has_start {
         DEVIATIONS_SAFE
-    } else if recall > Some(RECALL_HIGH) {
+    } else if target.is_some_and(|it| it.recall > RECALL_HIGH) {
         DEVIATIONS_HIGH
     } else {
         DEVIATIONS

@@ -6,6 +6,7 @@ use super::{
 };
 use crate::{
     allow::AllowedRows,
+    calibration::RecallTarget,
     estimates::Estimates,
     flat::Rescore,
     kernel::{lookup::ROWS, with_distance},
@@ -29,7 +30,7 @@ pub struct IvfSearch<'a> {
     pub nprobe: Option<usize>,
     /// The recall target, used if `nprobe` is `None`. Lists are scanned until it is likely to be
     /// met.
-    pub recall: Option<f32>,
+    pub recall: Option<RecallTarget>,
     /// The segment rows that may be returned.
     pub allow: AllowedRows<'a>,
     /// Number of allowed rows that have a vector.

@@ -1,6 +1,6 @@
 //! Decides whether a vector search uses an index, and estimates what it costs.
 
-use holdfast_index::{BATCH_QUERIES, HnswEffort, IvfIndex, RecallTarget};
+use holdfast_index::{BATCH_QUERIES, HnswEffort, IvfIndex};
 
 use super::{SealedSegment, beam::Beam, indexes::VectorIndex, visibility::RowSet};
 use crate::{
@@ -62,8 +62,8 @@ impl SealedSegment {
                 .flat_codes(spec)
                 .map_or(passing, |codes| codes.scan_cost(column, spec, passing)),
             Plan::Index(VectorIndex::Ivf(index)) => {
-                let lists = match (nprobe(index, spec), spec.params.recall) {
-                    (None, Some(recall)) => index.typical_lists(recall, spec.top_k, passing),
+                let lists = match (nprobe(index, spec), spec.params.target(spec.top_k)) {
+                    (None, Some(target)) => index.typical_lists(target, passing),
                     // Searches often double their lists, and a filter widens them.
                     (lists, _) => lists
                         .unwrap_or(index.nprobe_default())
@@ -152,8 +152,8 @@ impl SealedSegment {
 
 /// Returns the beam width or recall target of a graph search for `limit` hits.
 pub(super) fn graph_effort(spec: &SearchSpec, limit: usize) -> HnswEffort {
-    match (spec.params.ef, spec.params.recall) {
-        (None, Some(recall)) => HnswEffort::Recall(RecallTarget { recall, limit }),
+    match (spec.params.ef, spec.params.target(limit)) {
+        (None, Some(target)) => HnswEffort::Recall(target),
         (ef, _) => HnswEffort::Beam(ef.unwrap_or(SearchParams::EF_DEFAULT)),
     }
 }

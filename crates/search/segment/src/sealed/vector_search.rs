@@ -188,7 +188,7 @@ impl<'a> VectorSearch<'a> {
         IvfSearch {
             k,
             nprobe: nprobe(index, self.spec),
-            recall: self.spec.params.recall,
+            recall: self.spec.params.target(k),
             allow: self.allow(),
             passing: self.passing,
             rows: self.column.rows(),

@@ -78,7 +78,7 @@ impl Rows {
                 query,
                 k: 10,
                 ef: 400,
-                target: recall.map(|recall| RecallTarget { recall, limit: 10 }),
+                target: recall.map(|recall| RecallTarget::new(recall, 10)),
                 allow,
                 within,
                 only_estimates: false,
