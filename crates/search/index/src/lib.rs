@@ -11,6 +11,7 @@
 //! | `rotation`  | the random rotation before 1-bit codes       |
 //! | [`flat`]    | exact search                                 |
 //! | [`max_sim`] | exact distances between lists of vectors     |
+//! | [`method`]  | chooses between a walk and a scan            |
 //! | [`hnsw`]    | the graph index over dense vectors           |
 //! | [`ivf`]     | the IVF index over dense vectors       |
 //! | [`calibration`] | how far a search must go for a recall    |
@@ -37,6 +38,7 @@ pub mod hnsw;
 pub mod ivf;
 mod kernel;
 pub mod max_sim;
+pub mod method;
 pub mod ranges;
 mod rotation;
 mod rows;
@@ -59,6 +61,7 @@ pub use hnsw::{
 pub use ivf::{IvfIndex, IvfParams, IvfSearch, build_ivf, calibrate_ivf};
 pub use kernel::with_wide_vectors;
 pub use max_sim::ListQuery;
+pub use method::{Choice, Forced, is_too_small_for_index};
 pub use ranges::{FileBlock, MissingBlocks, RangedFile, ReadError, read_unverified};
 pub use rtree::{RTreeIndex, build_rtree};
 pub use scalar::{RowLists, ScalarIndex, ScalarIndexKind, build_scalar};

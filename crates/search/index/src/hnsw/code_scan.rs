@@ -8,7 +8,7 @@ use super::{
     sign_scan,
     walk::{Candidate, NodeDistance, scan},
 };
-use crate::search::{Cancelled, SearchMethod};
+use crate::search::Cancelled;
 
 /// The allowance for the error of 8-bit codes, in their standard deviations.
 const CODE_DEVIATIONS: f32 = 8.0;
@@ -32,7 +32,7 @@ impl Search<'_> {
         if !rescore.add(&nearest)? && compared.len() > keep {
             rescore.add_all(&compared)?;
         }
-        Ok((rescore.into_hits(), SearchMethod::CodeScan))
+        Ok((rescore.into_hits(), self.shape(0).scan().method))
     }
 
     /// Scans a range that begins at the distance `start`. Codes also rule out the rows that are too near.
@@ -67,7 +67,7 @@ impl Search<'_> {
         let too_near = ..start - rescore.margin();
         others.retain(|it| !too_near.contains(&it.distance));
         rescore.add_all(&others)?;
-        Ok((rescore.into_hits(), SearchMethod::CodeScan))
+        Ok((rescore.into_hits(), self.shape(0).scan().method))
     }
 
     /// The distance beyond which no row is a hit, judged by the rows that have been compared by their codes.

@@ -8,7 +8,7 @@ use super::{
     index::HnswIndex,
     search::Search,
     selection::Selection,
-    sign_blocks::{GATHER_COST, StoredBlocks},
+    sign_blocks::StoredBlocks,
     sign_codes::{Query, SignCodes, Table},
     walk::{Candidate, scan},
 };
@@ -28,17 +28,13 @@ use crate::{
 /// last hit's distance once in 30,000 times, and nearer rows far less often.
 const DEVIATIONS_MAX: f32 = 4.0;
 /// Minimum dimension for 1-bit codes. Below it, their estimates rule out too few rows.
-const DIM_MIN: usize = 256;
+const DIM_MIN: usize = 64;
 /// A scan derives one missing code for this many of its rows.
 const SCANNED_PER_DERIVED: usize = 12;
-/// This many rows are gathered and estimated in the time in which one is compared by its 8-bit codes.
-const GATHERED_PER_CODE: usize = 5;
 /// Comparing the 8-bit codes of scattered rows takes this many times as long as reading them in order.
 const SCATTERED_COST: usize = 3;
 /// About how many rows are not ruled out, for each hit.
 const KEPT_PER_HIT: usize = 12;
-/// Preparing a query takes as long as comparing this many rows.
-const PREPARATION_ROWS: usize = 100;
 /// A scan first compares the `2 * k + FIRST_EXTRA` rows with the best estimates.
 const FIRST_EXTRA: usize = 12;
 
@@ -65,45 +61,6 @@ impl HnswIndex {
     fn can_have_sign_codes(&self) -> bool {
         self.is_quantized() && !self.is_empty() && (DIM_MIN..=BITS_MAX).contains(&self.dim())
     }
-
-    /// Estimates the cost of a search for `k` hits among `passing` rows, given that a walk would
-    /// cost `walk`. Both costs are in comparisons of 8-bit codes.
-    #[must_use]
-    pub fn search_cost(&self, walk: usize, passing: usize, k: usize) -> usize {
-        let scan = self.scan_cost(passing, k);
-        match self.signs.get().and_then(SignCodes::table) {
-            _ if walk < scan => walk,
-            Some(table) if passing <= self.gathered_max() || table.blocks.may_serve(passing) => {
-                scan
-            }
-            _ => passing,
-        }
-    }
-
-    /// Estimates the cost of a scan as if its 1-bit codes already existed. Plans must assume that,
-    /// because a scan derives those that are missing.
-    pub(super) fn scan_cost(&self, passing: usize, k: usize) -> usize {
-        if self.signs.get().is_some_and(SignCodes::lacks_memory) {
-            passing
-        } else {
-            self.sign_scan_cost(passing, k)
-        }
-    }
-
-    /// Estimates the cost of a scan, assuming that there is memory for 1-bit codes.
-    fn sign_scan_cost(&self, passing: usize, k: usize) -> usize {
-        if !self.can_have_sign_codes() {
-            return passing;
-        }
-        let gathered = passing.min(self.gathered_max());
-        let kept = k.min(passing) * KEPT_PER_HIT;
-        passing.min(PREPARATION_ROWS + gathered / GATHERED_PER_CODE + kept)
-    }
-
-    /// The most passing rows for which gathering is faster than reading the blocks of all rows.
-    fn gathered_max(&self) -> usize {
-        self.len() / GATHER_COST
-    }
 }
 
 /// Returns by how many standard deviations an estimate must exceed the last hit to rule out its
@@ -125,7 +82,7 @@ pub(super) fn possible_hits(
 ) -> Result<Option<Vec<Candidate>>, Cancelled> {
     let index = search.index;
     let count = search.allowed();
-    let saves_time = 3 * index.sign_scan_cost(count, search.k) < 2 * count;
+    let saves_time = search.shape(0).scan().method == crate::SearchMethod::SignScan;
     let Some(codes) = index.codes().filter(|_| saves_time) else {
         return Ok(None);
     };

@@ -1,0 +1,302 @@
+//! Chooses between a walk and a scan, and says what each costs (docs/internals/graph-index.md).
+//!
+//! The choice depends only on a [`SearchShape`], never on what is cached, so it is the same on every
+//! replica. Costs are nanoseconds on a Xeon of 2 GHz. `benches/methods` checks them.
+
+use crate::{kernel::lookup::BITS_MAX, search::SearchMethod};
+
+/// A search among fewer rows than this compares their vectors.
+const INDEXED_ROWS_MIN: usize = 128;
+/// A search is exact if the graph has at most this many rows for each slot of its beam.
+const EXACT_ROWS_PER_SLOT: usize = 4;
+/// Maximum beam width. In a wider beam, making room for a node takes longer than finding it.
+pub(crate) const WIDTH_MAX: usize = 8_192;
+/// Maximum number of hits of a ranked walk with a recall target. For more, screening is faster, and
+/// misses fewer of the last hits.
+const RANKED_LIMIT_MAX: usize = 40;
+/// For each hit beyond this number, a ranked walk with a fixed beam needs two slots.
+const HITS_RANKED_WELL: usize = 10;
+/// From this fixed beam width on, a screened walk is faster than a ranked one of the same recall.
+const SCREENED_WIDTH_MIN: usize = 96;
+/// Minimum dimension for scans of 1-bit codes. Below it, their estimates rule out too few rows.
+const SIGN_DIM_MIN: usize = 64;
+
+/// Comparing a vector, among others that are read in order.
+const VECTOR: Price = Price(10.0, 0.5);
+/// Comparing a vector that is far from the one before.
+const SCATTERED_VECTOR: Price = Price(60.0, 0.8);
+/// Comparing an 8-bit code, among others that are read in order.
+const CODE: Price = Price(8.0, 0.1);
+/// Comparing an 8-bit code that is far from the one before.
+const SCATTERED_CODE: Price = Price(15.0, 0.15);
+/// Estimating a row from its 1-bit code in a stored block.
+const SIGNS: Price = Price(1.6, 0.0125);
+/// Preparing a query for 8-bit codes.
+const CODE_QUERY: Price = Price(2_000.0, 2.0);
+/// Preparing a query for 1-bit codes.
+const SIGN_QUERY: Price = Price(0.0, 12.0);
+/// One slot in the beam of each kind of walk.
+const RANKED_SLOT: Price = Price(400.0, 1.5);
+const SCREENED_SLOT: Price = Price(400.0, 1.5);
+const CODE_SLOT: Price = Price(400.0, 3.0);
+const VECTOR_SLOT: Price = Price(800.0, 12.0);
+/// The way from the entry of a graph to the query costs as much as this many slots.
+const APPROACH_SLOTS: f64 = 12.0;
+/// Gathering a row's 1-bit code into a block takes this many times as long as reading it from one.
+const GATHERING: f64 = 3.0;
+/// About how many rows 1-bit codes do not rule out, for each hit.
+const KEPT_PER_HIT: f64 = 12.0;
+/// About how many more vectors than hits are compared after a search by codes.
+const RESCORED_EXTRA: usize = 8;
+
+/// Nanoseconds for one operation: a fixed part, and a part for each dimension.
+#[derive(Clone, Copy)]
+struct Price(f64, f64);
+
+/// What a graph has besides its links.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum GraphCodes {
+    /// Nothing, so searches compare vectors.
+    None,
+    /// The 8-bit codes of the rows.
+    Bytes,
+    /// Also the blocks of the fast layout, with the 1-bit codes of each row's neighbours.
+    Blocks,
+}
+
+/// The effort of a walk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum BeamWidth {
+    /// The width that the client has asked for.
+    Fixed(usize),
+    /// The width at which a walk is expected to reach its recall target. Its beam also holds the rows
+    /// that fail the filter.
+    Expected(usize),
+}
+
+/// All that decides the method of a search in a graph index.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SearchShape {
+    pub(crate) rows: usize,
+    /// Number of rows that pass the filter. `None` without a filter.
+    pub(crate) passing: Option<usize>,
+    /// Number of hits.
+    pub(crate) limit: usize,
+    pub(crate) dim: usize,
+    pub(crate) codes: GraphCodes,
+    pub(crate) width: BeamWidth,
+    pub(crate) forced: Option<Forced>,
+}
+
+/// What a test or a benchmark makes an index use, whatever it costs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Forced {
+    /// The kind of walk that the search would use.
+    Walk,
+    /// This method, if the index has the codes for it.
+    Method(SearchMethod),
+}
+
+/// The method of a search, and what it is expected to cost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Choice {
+    /// The method with which the search begins. A walk may give up, and is then followed by a scan.
+    pub method: SearchMethod,
+    /// The time for one query vector, in nanoseconds.
+    pub nanos: u64,
+}
+
+/// Whether a search for `limit` hits among `passing` rows compares all their vectors, whatever its
+/// index. An index would save little, since the rows are few or half of them are hits.
+#[must_use]
+pub fn is_too_small_for_index(passing: usize, limit: usize) -> bool {
+    passing < INDEXED_ROWS_MIN || limit >= passing / 2
+}
+
+impl SearchShape {
+    /// The cheapest method that serves this search.
+    pub(crate) fn choose(&self) -> Choice {
+        let width = match self.width {
+            BeamWidth::Fixed(width) => width,
+            BeamWidth::Expected(_) => self.limit,
+        };
+        if is_too_small_for_index(self.passing(), self.limit)
+            || self.rows <= width.saturating_mul(EXACT_ROWS_PER_SLOT)
+        {
+            return self.by(SearchMethod::ExactScan);
+        }
+        let scan = self.scan();
+        let walk = self.by(self.walk());
+        let is_cheaper = match (self.forced, self.width) {
+            (_, BeamWidth::Expected(width)) if width > WIDTH_MAX.min(self.rows) => false,
+            (Some(Forced::Method(method)), _) => method.is_walk(),
+            (Some(Forced::Walk), _) => true,
+            (None, _) => walk.nanos < scan.nanos,
+        };
+        if is_cheaper { walk } else { scan }
+    }
+
+    /// The cheapest scan.
+    pub(crate) fn scan(&self) -> Choice {
+        use SearchMethod::{CodeScan, ExactScan, SignScan};
+        if let Some(scan) = self.forced_method().filter(|it| !it.is_walk()) {
+            return self.by(scan);
+        }
+        let others = [CodeScan, SignScan].into_iter();
+        let others = others.filter(|&it| self.can_use(it)).map(|it| self.by(it));
+        others.fold(self.by(ExactScan), |best, other| {
+            std::cmp::min_by_key(best, other, |it| it.nanos)
+        })
+    }
+
+    /// The kind of walk that is the fastest for its recall.
+    pub(crate) fn walk(&self) -> SearchMethod {
+        if let Some(walk) = self.forced_method().filter(|it| it.is_walk()) {
+            return walk;
+        }
+        match (self.codes, self.width) {
+            (GraphCodes::None, _) => SearchMethod::VectorWalk,
+            (GraphCodes::Bytes, _) => SearchMethod::CodeWalk,
+            (GraphCodes::Blocks, BeamWidth::Expected(_)) if self.limit <= RANKED_LIMIT_MAX => {
+                SearchMethod::RankedWalk
+            }
+            (GraphCodes::Blocks, BeamWidth::Expected(_)) => SearchMethod::ScreenedWalk,
+            (GraphCodes::Blocks, BeamWidth::Fixed(width)) => {
+                // The more hits, the closer together the last of them are, and the more of them are
+                // estimated too far.
+                let can_rank = width.saturating_add(HITS_RANKED_WELL) / 2 >= self.limit;
+                if self.passing.is_none() && (!can_rank || width >= SCREENED_WIDTH_MIN) {
+                    SearchMethod::ScreenedWalk
+                } else if can_rank {
+                    SearchMethod::RankedWalk
+                } else {
+                    SearchMethod::CodeWalk
+                }
+            }
+        }
+    }
+
+    fn forced_method(&self) -> Option<SearchMethod> {
+        match self.forced? {
+            Forced::Method(method) => self.can_use(method).then_some(method),
+            Forced::Walk => None,
+        }
+    }
+
+    /// Whether the index has what a method needs for this search.
+    fn can_use(&self, method: SearchMethod) -> bool {
+        let has_codes = self.codes != GraphCodes::None;
+        let has_blocks = self.codes == GraphCodes::Blocks;
+        match method {
+            SearchMethod::RankedWalk => has_blocks,
+            SearchMethod::ScreenedWalk => has_blocks && !self.walks_among_passing_rows(),
+            SearchMethod::CodeWalk | SearchMethod::CodeScan => has_codes,
+            SearchMethod::VectorWalk => !has_codes,
+            SearchMethod::SignScan => has_codes && (SIGN_DIM_MIN..=BITS_MAX).contains(&self.dim),
+            SearchMethod::ExactScan => true,
+            SearchMethod::IvfLists => false,
+        }
+    }
+
+    /// The beam width at which a walk of this kind costs as much as the cheapest scan.
+    pub(crate) fn width_max(&self, walk: SearchMethod) -> usize {
+        if self.forced.is_some() {
+            return self.rows.min(WIDTH_MAX);
+        }
+        let slots = (self.scan().nanos as f64 - self.overhead(walk)) / self.slot(walk);
+        ((slots - APPROACH_SLOTS) as usize).min(WIDTH_MAX)
+    }
+
+    /// The cost of the search by this method.
+    pub(crate) fn by(&self, method: SearchMethod) -> Choice {
+        let passing = self.passing() as f64;
+        // The fewer rows pass, the less a scan gains from reading them in order.
+        let per_row = |in_order, scattered| {
+            self.share() * self.of(in_order) + (1.0 - self.share()) * self.of(scattered)
+        };
+        let nanos = match method {
+            SearchMethod::ExactScan | SearchMethod::IvfLists => {
+                passing * per_row(VECTOR, SCATTERED_VECTOR)
+            }
+            SearchMethod::CodeScan => passing * per_row(CODE, SCATTERED_CODE),
+            SearchMethod::SignScan => {
+                let read = (GATHERING * passing).min(self.rows as f64);
+                let kept = (KEPT_PER_HIT * self.limit as f64).min(passing);
+                read * self.of(SIGNS) + kept * self.of(SCATTERED_CODE)
+            }
+            walk => (APPROACH_SLOTS + self.slots(walk)) * self.slot(walk),
+        };
+        Choice {
+            method,
+            nanos: (nanos + self.overhead(method)) as u64,
+        }
+    }
+
+    /// What a method spends on preparing the query, and on comparing its best rows exactly.
+    fn overhead(&self, method: SearchMethod) -> f64 {
+        let rescored = self.limit.saturating_add(RESCORED_EXTRA) as f64;
+        let by_codes = self.of(CODE_QUERY) + rescored * self.of(SCATTERED_VECTOR);
+        match method {
+            SearchMethod::ExactScan | SearchMethod::IvfLists | SearchMethod::VectorWalk => 0.0,
+            SearchMethod::CodeWalk | SearchMethod::CodeScan => by_codes,
+            SearchMethod::RankedWalk | SearchMethod::ScreenedWalk | SearchMethod::SignScan => {
+                by_codes + self.of(SIGN_QUERY)
+            }
+        }
+    }
+
+    fn slot(&self, walk: SearchMethod) -> f64 {
+        self.of(match walk {
+            SearchMethod::RankedWalk => RANKED_SLOT,
+            SearchMethod::ScreenedWalk => SCREENED_SLOT,
+            SearchMethod::VectorWalk => VECTOR_SLOT,
+            _ => CODE_SLOT,
+        })
+    }
+
+    /// The beam width of a walk without a filter that costs as much as this one.
+    pub(crate) fn slots(&self, walk: SearchMethod) -> f64 {
+        let (BeamWidth::Fixed(width) | BeamWidth::Expected(width)) = self.width;
+        if !self.walks_among_passing_rows() {
+            width as f64
+        } else if walk == SearchMethod::RankedWalk {
+            let (passing, detour) = self.ranked_pool(width);
+            (passing as f64 + detour as f64 / self.share()) / 1.5
+        } else {
+            self.settled(width) as f64 / self.share()
+        }
+    }
+
+    /// For a filtered ranked walk with the beam `width`: how many passing nodes it expands, and how many
+    /// of them must be nearer than a failing node for that not to be expanded.
+    pub(crate) fn ranked_pool(&self, width: usize) -> (usize, usize) {
+        let passing = (width as f64 * (2.0 - self.share() / 2.0)) as usize;
+        (passing, passing.div_ceil(3))
+    }
+
+    /// How many passing nodes a filtered walk over links must settle.
+    ///
+    /// A walk with beam width ef explores ef nodes around the query. If a share p of all nodes
+    /// passes, then measurements show that ef * sqrt(p) passing nodes must be settled for the same
+    /// recall.
+    pub(crate) fn settled(&self, width: usize) -> usize {
+        ((width as f64 * self.share().sqrt()).ceil() as usize).max(self.limit)
+    }
+
+    /// Whether the beam holds only rows that pass a filter.
+    fn walks_among_passing_rows(&self) -> bool {
+        self.passing.is_some() && matches!(self.width, BeamWidth::Fixed(_))
+    }
+
+    pub(crate) fn passing(&self) -> usize {
+        self.passing.unwrap_or(self.rows)
+    }
+
+    fn share(&self) -> f64 {
+        self.passing().max(1) as f64 / self.rows.max(1) as f64
+    }
+
+    fn of(&self, Price(fixed, per_dimension): Price) -> f64 {
+        fixed + per_dimension * self.dim as f64
+    }
+}
