@@ -83,6 +83,7 @@ EXAMPLES = {
     "auth.root_password": "secret",
     "coordinator.erase_after": "1day",
     "coordinator.erase_few_after": "30days",
+    "coordinator.index_rows_min": 1024,
     "etcd.username": "holdfast",
     "etcd.password": "secret",
     "etcd.tls.ca_file": "/etc/holdfast/etcd-ca.pem",

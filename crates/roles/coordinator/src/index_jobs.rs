@@ -7,19 +7,22 @@ use holdfast_node_api::{coordinator::IndexProgress, stream_node::FreshSegment, w
 use holdfast_storage::{Manifest, SegmentEntry};
 use holdfast_types::{CollectionSchema, FileRole, Timestamp};
 
+use crate::options::INDEX_ROWS_MIN;
+
 /// Whether the segment needs an index file. It does not if a search compares all rows anyway, as in a
 /// segment that namespaces share, or if the segment is older than the field and has no vectors of it.
+/// `rows_min` is the setting `index_rows_min`.
 pub(crate) fn needs_file(
     schema: &CollectionSchema,
     index: SegmentIndex<'_>,
     segment: &SegmentEntry,
-    rows_min: u64,
+    rows_min: Option<u64>,
 ) -> bool {
     if segment.live_rows() == 0 || segment.file(FileRole::Namespaces).is_some() {
         return false;
     }
     let SegmentIndex::Defined(index) = index else {
-        return segment.rows >= rows_min;
+        return segment.rows >= rows_min.unwrap_or(INDEX_ROWS_MIN);
     };
     if !index.kind.has_files() {
         return false;
@@ -33,7 +36,12 @@ pub(crate) fn needs_file(
     let size = field.map_or(segment.rows, |field| {
         holdfast_scan::indexed_vectors(field, segment)
     });
-    size >= rows_min && (!is_vector || has_vectors())
+    let default = if holdfast_scan::is_replaced_by_scans(index, schema) {
+        holdfast_scan::GRAPH_ROWS_MIN
+    } else {
+        INDEX_ROWS_MIN
+    };
+    size >= rows_min.unwrap_or(default) && (!is_vector || has_vectors())
 }
 
 /// The kind of the file that a segment has for an index.
@@ -80,7 +88,7 @@ fn served_by(index: &IndexMeta, manifests: &[Arc<Manifest>]) -> Option<String> {
 pub(crate) fn missing(
     meta: &CollectionMeta,
     manifests: &[Arc<Manifest>],
-    rows_min: u64,
+    rows_min: Option<u64>,
 ) -> Vec<IndexJob> {
     let mut jobs = Vec::new();
     for manifest in manifests {
@@ -103,15 +111,15 @@ pub(crate) fn missing(
     jobs
 }
 
-/// The progress of an index. Unflushed rows count as indexed, because searches compare them one by
-/// one. Of flushed segments, only those with a row written at or before `until` count.
+/// The progress of an index. Unflushed rows count as indexed, because searches scan them.
+/// Of flushed segments, only those with a row written at or before `until` count.
 pub(crate) fn progress(
     schema: &CollectionSchema,
     index: &IndexMeta,
     manifests: &[Arc<Manifest>],
     fresh: &[FreshSegment],
     until: Option<Timestamp>,
-    rows_min: u64,
+    rows_min: Option<u64>,
 ) -> IndexProgress {
     let fresh_rows: u64 = fresh.iter().map(|s| s.rows).sum();
     let mut progress = IndexProgress {

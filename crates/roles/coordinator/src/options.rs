@@ -57,8 +57,9 @@ pub struct Options {
     /// `coordinator.dead_rows_retention` counts.
     #[serde(with = "humantime_serde")]
     pub iterator_age_max: Duration,
-    /// Segments with fewer rows get no index, because comparing all rows is as fast.
-    pub index_rows_min: u64,
+    /// Segments with fewer rows get no index, because a scan is as fast. If it is not set, it is
+    /// 1,024, and 20,000 for most graphs over 64 to 4,096 dimensions.
+    pub index_rows_min: Option<u64>,
     /// Number of replicas with which a collection is loaded if neither the call nor a property says.
     pub default_replicas: NonZeroU32,
     /// The memory for indexes on each query-node, by which `AUTOINDEX` chooses. With 0, as much as the
@@ -83,6 +84,9 @@ pub struct Options {
     pub gc_interval: Duration,
 }
 
+/// The default of [`Options::index_rows_min`] for indexes that scans do not replace.
+pub(crate) const INDEX_ROWS_MIN: u64 = 1_024;
+
 impl Default for Options {
     fn default() -> Self {
         Self {
@@ -99,7 +103,7 @@ impl Default for Options {
             open_moments_max: 8,
             iterator_pause_max: Duration::from_secs(600),
             iterator_age_max: Duration::from_secs(6 * 3_600),
-            index_rows_min: 1_024,
+            index_rows_min: None,
             default_replicas: NonZeroU32::MIN,
             index_memory_bytes: 0,
             index_builds_max: Reloadable::from(1),
@@ -115,6 +119,11 @@ impl Options {
     /// The value of `erase_after`, or its default.
     pub(crate) fn usual_erase_after(&self) -> Duration {
         self.erase_after.unwrap_or(Duration::from_secs(24 * 3_600))
+    }
+
+    /// The value of `index_rows_min`, or its default for indexes that scans do not replace.
+    pub(crate) fn usual_index_rows_min(&self) -> u64 {
+        self.index_rows_min.unwrap_or(INDEX_ROWS_MIN)
     }
 
     /// Validates the settings.

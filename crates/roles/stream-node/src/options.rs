@@ -19,8 +19,8 @@ pub struct Options {
     #[serde(with = "humantime_serde")]
     pub unflushed_age_max: Duration,
     /// A shard of an indexed collection is flushed early, so that its new rows get the index, when
-    /// they take this much memory. At least 1 MiB; as much as `stream_node.segment_bytes_max` turns
-    /// early flushes off.
+    /// they take this much memory and are enough for an index. At least 1 MiB; as much as
+    /// `stream_node.segment_bytes_max` turns early flushes off.
     pub early_flush_bytes: u64,
     /// An early flush waits until no row was inserted for this long. While the new rows are being
     /// searched, it only waits this long after the last flush.

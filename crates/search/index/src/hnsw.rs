@@ -14,9 +14,6 @@
 //! | [`search`]      | one search: chooses between walks and a scan                               |
 //! | [`code_scan`]   | scans that rule out rows by their codes                                    |
 //! | [`beyond`]      | searches in a range with a lower bound                                     |
-//! | [`sign_codes`]  | 1-bit codes of the rows, which are derived in memory                       |
-//! | [`sign_blocks`] | a copy of the 1-bit codes that scans ask for, in blocks                    |
-//! | [`sign_scan`]   | rules out most rows of a scan by their 1-bit codes                         |
 //! | [`rescore`]     | compares candidates exactly                                                |
 //! | [`blind_spots`] | near-duplicates and outliers, which walks can miss                         |
 //! | [`tuning`]      | what searches for a sample of the rows show about an index                 |
@@ -29,7 +26,6 @@
 //! | [`target`]      | widens a walk until it reaches a recall                                    |
 //! | [`calibrate`]   | measures what evidence each recall takes                                   |
 //! | [`pool`]        | the nearest nodes that a walk has found                                    |
-//! | [`selection`]   | the nearest nodes that a scan has found                                    |
 //! | [`visited`]     | the nodes that a walk has visited                                          |
 
 mod beyond;
@@ -49,10 +45,6 @@ mod quantizer;
 mod rescore;
 mod screened_walk;
 mod search;
-mod selection;
-mod sign_blocks;
-mod sign_codes;
-mod sign_scan;
 mod target;
 mod tuning;
 mod visited;

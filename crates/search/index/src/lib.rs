@@ -10,6 +10,8 @@
 //! | `kernel`    | distance functions, chosen once per search   |
 //! | `rotation`  | the random rotation before 1-bit codes       |
 //! | [`flat`]    | exact search                                 |
+//! | [`sign_scan`] | the scan that rules out rows by 1-bit codes |
+//! | `selection` | the nearest rows that a scan has found       |
 //! | [`max_sim`] | exact distances between lists of vectors     |
 //! | [`hnsw`]    | the graph index over dense vectors           |
 //! | [`ivf`]     | the IVF index over dense vectors       |
@@ -43,6 +45,8 @@ mod rows;
 pub mod rtree;
 pub mod scalar;
 pub mod search;
+mod selection;
+pub mod sign_scan;
 pub mod sparse;
 pub mod vectors;
 
@@ -66,6 +70,7 @@ pub use search::{
     Cancel, Cancelled, DistanceRange, MemorySource, Neighbor, SearchMethod, SearchStats,
     SpareMemory, SparePriority,
 };
+pub use sign_scan::{ScanShape, ScannedColumn, SignCodes, SignEncoder, SignScan, has_sign_codes};
 pub use sparse::{
     SparseIndex, SparseScoring, SparseValues, TermStatistics, build_sparse, flat_sparse_search,
     flat_term_statistics, sparse_build_memory,

@@ -1,11 +1,26 @@
 //! Maps the catalog's index definitions to segment build parameters, and to their labels in
 //! manifests.
 
-use holdfast_index::{HnswLayout, HnswParams, IvfParams, ScalarIndexKind};
-use holdfast_meta::{CollectionMeta, IndexKind, SegmentIndex};
+use holdfast_index::{HnswLayout, HnswParams, IvfParams, ScalarIndexKind, has_sign_codes};
+use holdfast_meta::{CollectionMeta, IndexKind, IndexMeta, SegmentIndex};
 use holdfast_segment::{IndexBuild, JsonCast, Prefilter};
 use holdfast_storage::IndexEntry;
 use holdfast_types::{CollectionSchema, DataType, Failure};
+
+/// Below this number of rows, a scan by 1-bit codes is about as fast as a walk over a graph.
+pub const GRAPH_ROWS_MIN: u64 = 20_000;
+
+/// Whether an index is a graph that segments need only from [`GRAPH_ROWS_MIN`] rows on, because their
+/// vectors have 1-bit codes. Searches of arrays of vectors and of namespaces may not use those codes.
+#[must_use]
+pub fn is_replaced_by_scans(index: &IndexMeta, schema: &CollectionSchema) -> bool {
+    let has_codes = schema.field_by_id(index.field).is_some_and(|field| {
+        let dim = field.dim.unwrap_or(0) as usize;
+        let vector = field.data_type.vector();
+        !field.data_type.is_vector_array() && vector.is_some_and(|it| has_sign_codes(it, dim))
+    });
+    has_codes && matches!(index.kind, IndexKind::Hnsw { .. }) && !schema.has_namespaces()
+}
 
 /// Returns the build parameters for an index; `None` for kinds without a file (FLAT, BIN_FLAT).
 ///

@@ -151,7 +151,8 @@ impl GrowingSegment {
         self.state.read().deleted
     }
 
-    /// Memory that rows, timestamps, keys and codes take, in bytes.
+    /// Memory that rows, timestamps, keys and 8-bit codes take, in bytes. 1-bit codes and
+    /// dictionaries reserve their own.
     #[must_use]
     pub fn bytes(&self) -> usize {
         let state = self.state.read();

@@ -3,6 +3,7 @@
 mod codes;
 pub(crate) mod lists;
 mod ranged;
+mod signs;
 
 use std::{borrow::Cow, ops::Range, sync::Arc};
 
@@ -15,14 +16,19 @@ use arrow_schema::DataType as Arrow;
 use arrow_select::{interleave::interleave, take::take};
 use half::{bf16, slice::HalfBitsSliceExt};
 use holdfast_index::{
-    AllowedRows, BitSet, Cancel, IvfIndex, Neighbor, QueryVector, TermStatistics, VectorData,
-    flat_search, flat_search_batch, flat_sparse_search, flat_term_statistics,
+    AllowedRows, BitSet, Cancel, IvfIndex, Neighbor, QueryVector, SignCodes, TermStatistics,
+    VectorData, flat_search, flat_search_batch, flat_sparse_search, flat_term_statistics,
+    has_sign_codes,
 };
 use holdfast_types::{FieldSchema, VectorType, columns};
 use roaring::RoaringBitmap;
 
 use self::ranged::RangedVectors;
-pub(crate) use self::{codes::LazyCodes, lists::Lists};
+pub(crate) use self::{
+    codes::LazyCodes,
+    lists::Lists,
+    signs::{ColumnScan, UNDERIVED_COST},
+};
 use crate::{SearchSpec, SegmentError, fields::downcast, minhash::Signatures, sparse_column};
 
 /// The vectors of consecutive rows of a segment. A *position* is the number of a vector, not
@@ -46,6 +52,9 @@ pub(crate) struct VectorColumn {
     len: usize,
     /// Each row's range of elements, if the field is an array of vectors.
     lists: Option<Lists>,
+    /// The 1-bit codes by which scans rule out rows, with or without an index. `None` for vectors
+    /// that have none or are read by ranges, and in a slice, which lasts only for one read.
+    signs: Option<SignCodes>,
 }
 
 impl VectorColumn {
@@ -107,15 +116,17 @@ impl VectorColumn {
             ));
         }
         check_rows(rows.as_ref(), values.len(), len)?;
+        let dim = field.dim.unwrap_or(0) as usize;
         let column = Self {
             data_type,
-            dim: field.dim.unwrap_or(0) as usize,
+            dim,
             bits: half_bits(data_type, &*values)?,
             rows,
             values,
             ranged: None,
             len,
             lists: None,
+            signs: has_sign_codes(data_type, dim).then(SignCodes::default),
         };
         // Validate the column once here, instead of failing in each search.
         if let VectorData::Sparse(rows) = column.data()? {
@@ -176,6 +187,7 @@ impl VectorColumn {
                 .map(|ranged| Arc::new(ranged.slice(positions))),
             len: rows.len(),
             lists,
+            signs: None,
         })
     }
 

@@ -62,7 +62,7 @@ fn meta(indexes: Vec<IndexMeta>) -> CollectionMeta {
 }
 
 fn missing_of(indexes: Vec<IndexMeta>) -> Vec<(i64, i64)> {
-    let jobs = missing(&meta(indexes), &stored(), 1_000);
+    let jobs = missing(&meta(indexes), &stored(), Some(1_000));
     jobs.iter().map(|j| (j.segment.0, j.index.0)).collect()
 }
 
@@ -76,6 +76,25 @@ fn an_index_is_missing_where_it_would_help() {
         missing_of(vec![index(1, VEC, GRAPH), scalar]),
         [(2, 1), (2, 5), (3, 5), (4, 5)]
     );
+}
+
+#[test]
+fn small_segments_get_no_graph_if_their_vectors_have_sign_codes_unless_the_setting_says() {
+    let needs = |kind, dim, rows, rows_min| {
+        let mut schema = schema();
+        let field = schema.fields.iter_mut().find(|it| it.id == VEC).unwrap();
+        field.dim = Some(dim);
+        let segment = SegmentEntry {
+            rows,
+            ..segment(SHARD, P, 1)
+        };
+        let index = index(1, VEC, kind);
+        needs_file(&schema, SegmentIndex::Defined(&index), &segment, rows_min)
+    };
+    assert!(!needs(GRAPH, 64, 19_999, None) && needs(GRAPH, 64, 20_000, None));
+    assert!(!needs(GRAPH, 63, 1_023, None) && needs(GRAPH, 63, 1_024, None));
+    assert!(needs(IndexKind::AUTO_LISTS, 64, 1_024, None));
+    assert!(needs(GRAPH, 64, 1_024, Some(1_024)) && !needs(GRAPH, 64, 20_000, Some(30_000)));
 }
 
 fn fresh(rows: u64) -> FreshSegment {
@@ -99,7 +118,7 @@ fn fresh_and_small_segments_count_as_indexed() {
             manifests,
             fresh,
             until,
-            1_000,
+            Some(1_000),
         );
         (p.indexed_rows, p.total_rows, p.pending_rows)
     };
@@ -121,7 +140,7 @@ fn only_segments_with_rows_up_to_the_timestamp_count() {
         &manifests,
         &[],
         until,
-        1_000,
+        Some(1_000),
     );
     assert_eq!(
         (p.indexed_rows, p.total_rows, p.pending_rows),
@@ -132,12 +151,12 @@ fn only_segments_with_rows_up_to_the_timestamp_count() {
 #[test]
 fn a_field_with_enable_match_gets_a_text_index_that_nobody_asked_for() {
     let mut meta = meta(Vec::new());
-    assert!(missing(&meta, &stored(), 1_000).is_empty());
+    assert!(missing(&meta, &stored(), Some(1_000)).is_empty());
     let mut text =
         holdfast_types::FieldSchema::plain(FieldId(150), "body", holdfast_types::DataType::VarChar);
     text.type_params = vec![("enable_match".to_owned(), "true".to_owned())];
     Arc::make_mut(&mut meta.schema).fields.push(text);
-    let jobs = missing(&meta, &stored(), 1_000);
+    let jobs = missing(&meta, &stored(), Some(1_000));
     let jobs: Vec<_> = jobs.iter().map(|j| (j.segment.0, j.index.0)).collect();
     assert_eq!(jobs, [(2, -150), (3, -150), (4, -150)]);
     assert_eq!(

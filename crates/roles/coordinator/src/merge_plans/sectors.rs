@@ -51,7 +51,7 @@ pub(super) fn owner(entry: &SegmentEntry, options: &Options, limits: Limits) -> 
     }
     // A small flush may have a single namespace by chance.
     let is_large = large::size(entry, options, limits) >= OWN_SIZE
-        || (entry.level > 0 && entry.rows >= options.index_rows_min);
+        || (entry.level > 0 && entry.rows >= options.usual_index_rows_min());
     let is_own =
         entry.file(FileRole::Centroids).is_some() || (entry.clustering_run.is_none() && is_large);
     match &entry.bounds {
@@ -389,7 +389,7 @@ impl<'a> Tree<'a> {
             own_rows: self
                 .planner
                 .options
-                .index_rows_min
+                .usual_index_rows_min()
                 .max((segment_rows * OWN_SIZE) as u64),
             segments_below: if to_children && vector_field.is_some() {
                 self.sample_below(sector)

@@ -118,6 +118,7 @@ fn simulate(stream: Stream) -> Shard {
             since_insert: Duration::from_secs(now - inserted),
             since_flush: Duration::from_secs(now - flushed),
             is_searched: stream.is_searched,
+            needs_large_segments: false,
         };
         let is_due = fresh.are_due(&options)
             || fresh.bytes >= options.segment_bytes_max

@@ -132,7 +132,7 @@ async fn each_worker_gets_a_merge() {
     for bytes in [100 << 20, 300 << 20] {
         let options = Options {
             large_segment_bytes: 1_300 << 20,
-            index_rows_min: u64::MAX,
+            index_rows_min: Some(u64::MAX),
             ..long_periods()
         };
         let mut w = World::with(options.clone()).await;

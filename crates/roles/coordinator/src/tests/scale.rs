@@ -109,7 +109,7 @@ impl Simulation {
             }
             "indexes" => {
                 service.index_progress(&on("c"), None).await.unwrap();
-                index_jobs::missing(&meta, &self.manifests, 1).len()
+                index_jobs::missing(&meta, &self.manifests, Some(1)).len()
             }
             "commit" => {
                 let shard = self.manifests[0].shard;

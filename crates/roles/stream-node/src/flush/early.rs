@@ -1,6 +1,6 @@
 //! Flushes a shard before it is full, so that its new rows get an index.
 //!
-//! A search compares every row in memory. Flushing ends that, but small segments cost merges. So a
+//! A search scans every row in memory. Flushing ends that, but small segments cost merges. So a
 //! shard is flushed early only if its rows slow searches down noticeably, and if either its inserts
 //! have paused or it is being searched. A bulk load that nobody searches is flushed in growing steps
 //! until it fills whole segments, so that workers index its first rows while the others arrive.
@@ -8,6 +8,7 @@
 use std::{collections::HashMap, time::Duration};
 
 use holdfast_meta::{CollectionMeta, SegmentIndex};
+use holdfast_scan::{GRAPH_ROWS_MIN, is_replaced_by_scans};
 use holdfast_types::ShardId;
 
 use super::Flusher;
@@ -16,7 +17,7 @@ use crate::{
     shard::{Lifecycle, Shard},
 };
 
-/// Minimum average rows per segment for an early flush. Smaller segments gain little from a graph.
+/// Minimum average rows per segment for an early flush. Smaller segments gain little from an index.
 const SEGMENT_ROWS_MIN: u64 = 5_000;
 /// Comparing this many bytes of rows costs about a quarter of the search of an indexed segment. So
 /// the more segments a shard has, the more rows in memory go unnoticed.
@@ -50,6 +51,8 @@ pub struct FreshRows {
     pub since_flush: Duration,
     /// Whether a search has scanned the rows.
     pub is_searched: bool,
+    /// Whether all indexes are graphs that only segments of [`GRAPH_ROWS_MIN`] rows get.
+    pub needs_large_segments: bool,
 }
 
 impl FreshRows {
@@ -66,8 +69,11 @@ impl FreshRows {
             self.bytes / times >= options.early_flush_bytes.max(unnoticed)
                 && self.live_rows / times >= self.partitions.max(1) * SEGMENT_ROWS_MIN
         };
-        (are_many(1) && waited >= options.early_flush_delay)
-            || (are_many(FIRST_STEP) && self.bytes / STEP_GROWTH >= self.last_flush_bytes)
+        let get_index =
+            !self.needs_large_segments || self.live_rows >= self.partitions.max(1) * GRAPH_ROWS_MIN;
+        let have_waited = are_many(1) && waited >= options.early_flush_delay;
+        let are_step = are_many(FIRST_STEP) && self.bytes / STEP_GROWTH >= self.last_flush_bytes;
+        get_index && (have_waited || are_step)
     }
 }
 
@@ -86,11 +92,15 @@ impl Flusher {
         let mut due = Vec::new();
         for id in state.large() {
             let meta = catalog.collection(id.collection);
-            let meta = meta.filter(|meta| has_search_index(meta));
+            let meta = meta.filter(|meta| search_indexes(meta).next().is_some());
             let Some((meta, shard)) = meta.zip(state.shard(id)) else {
                 continue;
             };
             let (rows, mut fresh) = self.fresh_rows(&shard, now);
+            fresh.needs_large_segments = search_indexes(meta).all(|index| match index {
+                SegmentIndex::Text(_) => false,
+                SegmentIndex::Defined(index) => is_replaced_by_scans(index, &meta.schema),
+            });
             if meta.mixes_partitions() {
                 fresh.partitions = 1;
             }
@@ -136,14 +146,15 @@ impl Flusher {
             since_insert: Duration::ZERO,
             since_flush: last.map_or(Duration::MAX, |(at, ..)| now.saturating_sub(at)),
             is_searched: segments().any(|s| s.is_searched()),
+            needs_large_segments: false,
         };
         (rows, fresh)
     }
 }
 
-/// Whether flushed segments get an index over vectors or texts.
-fn has_search_index(meta: &CollectionMeta) -> bool {
-    meta.segment_indexes().any(|index| match index {
+/// The indexes over vectors or texts that flushed segments get.
+fn search_indexes(meta: &CollectionMeta) -> impl Iterator<Item = SegmentIndex<'_>> {
+    meta.segment_indexes().filter(|index| match index {
         SegmentIndex::Text(_) => true,
         SegmentIndex::Defined(index) => index.metric.is_some() && index.kind.has_files(),
     })
@@ -165,6 +176,7 @@ mod tests {
                 since_insert: Duration::ZERO,
                 since_flush: Duration::ZERO,
                 is_searched: false,
+                needs_large_segments: true,
             };
             fresh.are_due(&Options::default())
         };
@@ -177,11 +189,19 @@ mod tests {
         const LONG: Duration = Duration::from_secs(3);
         const SHORT: Duration = Duration::from_millis(2_999);
         type Change = fn(&mut FreshRows);
-        let cases: [(Change, bool); 9] = [
+        let cases: [(Change, bool); 11] = [
             (|_| {}, true),
             (|f| f.bytes -= 1, false),
             (|f| f.live_rows -= 1, false),
             (|f| f.partitions += 1, false),
+            (
+                |f| (f.needs_large_segments, f.live_rows) = (true, 39_999),
+                false,
+            ),
+            (
+                |f| (f.needs_large_segments, f.live_rows) = (true, 40_000),
+                true,
+            ),
             (|f| f.flushed_segments += 1, false),
             (|f| f.since_insert = SHORT, false),
             (|f| (f.since_insert, f.is_searched) = (SHORT, true), true),
@@ -201,6 +221,7 @@ mod tests {
                 since_insert: LONG,
                 since_flush: LONG,
                 is_searched: false,
+                needs_large_segments: false,
             };
             change(&mut fresh);
             assert_eq!(fresh.are_due(&Options::default()), is_due, "{fresh:?}");

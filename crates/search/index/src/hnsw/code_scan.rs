@@ -1,14 +1,21 @@
-//! Scans that compare the codes of all allowed rows, and the vectors of those that codes do not rule out.
+//! Scans of a column that has a graph. Its 8-bit codes come between the [1-bit codes](crate::sign_scan)
+//! and the vectors, so that few vectors are read.
+
+use std::ops::RangeInclusive;
 
 use super::{
     distances::CodeDistances,
+    index::HnswIndex,
     rescore::Rescore,
     search::{Answer, Search},
-    selection::Selection,
-    sign_scan,
     walk::{Candidate, NodeDistance, scan},
 };
-use crate::search::{Cancelled, SearchMethod};
+use crate::{
+    allow::AllowedRows,
+    search::{Cancelled, Neighbor, SearchMethod},
+    selection::Selection,
+    sign_scan::{Comparer, ScanShape, ScannedColumn, SignEncoder, Wanted, deviations, survivors},
+};
 
 /// The allowance for the error of 8-bit codes, in their standard deviations.
 const CODE_DEVIATIONS: f32 = 8.0;
@@ -27,7 +34,18 @@ impl Search<'_> {
     ) -> Answer {
         let compared = self.possible_hits(by_codes)?;
         let keep = self.k + self.spare();
-        let nearest = Selection::of(&compared, keep).into_sorted();
+        let mut nearest = Selection::new(keep, compared.len());
+        for &Candidate { distance, node } in &compared {
+            nearest.offer(Neighbor {
+                row: node,
+                distance,
+            });
+        }
+        let candidate = |Neighbor { row, distance }| Candidate {
+            distance,
+            node: row,
+        };
+        let nearest = Vec::from_iter(nearest.into_sorted().into_iter().map(candidate));
         let mut rescore = Rescore::new(self, exact, by_codes)?;
         if !rescore.add(&nearest)? && compared.len() > keep {
             rescore.add_all(&compared)?;
@@ -71,41 +89,172 @@ impl Search<'_> {
     }
 
     /// The distance beyond which no row is a hit, judged by the rows that have been compared by their codes.
-    pub(super) fn end_of_hits(&self, compared: &[Candidate], by_codes: &CodeDistances<'_>) -> f32 {
-        let start = self.range_start().map(|it| it + margin_at(it, by_codes));
-        // Skip outliers, whose codes may make them seem much nearer than they are.
-        let outliers = self.blind_spots.outliers();
-        let mut nearest = Selection::new(self.k, compared.len());
-        for &candidate in compared {
-            if candidate.distance <= nearest.cutoff()
-                && start.is_none_or(|start| candidate.distance > start)
-                && !outliers.contains(&candidate.node)
-            {
-                nearest.offer(candidate);
+    fn end_of_hits(&self, compared: &[Candidate], by_codes: &CodeDistances<'_>) -> f32 {
+        let comparer = ByCodes::new(self, by_codes);
+        let mut ends = Selection::new(self.k, compared.len());
+        for &Candidate { distance, node } in compared {
+            if distance <= ends.cutoff() {
+                let row = self.index.order()[node as usize];
+                let distance = comparer.at_most(Neighbor { row, distance });
+                ends.offer(Neighbor { row, distance });
             }
         }
-        let last = nearest.last_distance().unwrap_or(f32::INFINITY);
-        match last.min(self.bound) {
-            f32::INFINITY => f32::INFINITY,
-            last => last + margin_at(last, by_codes),
-        }
+        ends.last_distance().unwrap_or(f32::INFINITY)
     }
 
     /// The allowed nodes that 1-bit codes do not rule out, with their distances by 8-bit codes.
     fn possible_hits(&self, by_codes: &CodeDistances<'_>) -> Result<Vec<Candidate>, Cancelled> {
-        if let Some(possible) = sign_scan::possible_hits(self, by_codes)? {
-            return Ok(possible);
+        let index = self.index;
+        let allowed = self.allowed_data_rows();
+        let shape = index.scan_shape(allowed.count(), self.k);
+        let comparer = ByCodes::new(self, by_codes);
+        if !shape.uses_signs() {
+            return comparer.compare(&allowed.positions());
         }
-        let mut nodes = self.allowed_rows();
-        // If every row is scanned, no mapping to nodes is needed, and node order is faster to read.
-        if nodes.len() < self.index.len() {
-            let node_of = self.index.nodes();
-            for row in &mut nodes {
-                *row = node_of[*row as usize];
-            }
+        let column = ScannedColumn {
+            data: *self.data,
+            codes: &index.signs,
+            allow: AllowedRows::Bits(&allowed),
+            first: 0,
+        };
+        let metric = index.metric();
+        let encoder = || SignEncoder::of_column(self.data, metric);
+        let encoder = index.signs.encoder(metric, encoder);
+        let start = self.range_start();
+        // In a range far from the query, all hits are about as far as the last one, and as easily lost.
+        let target = self.target.filter(|_| start.is_none());
+        let wanted = Wanted {
+            k: self.k,
+            start,
+            bound: self.bound,
+            deviations: deviations(target.map(|it| it.recall)),
+        };
+        let before = self.distances.get();
+        let rows = survivors(
+            &[column],
+            encoder,
+            self.query,
+            wanted,
+            &comparer,
+            self.cancel,
+        )?;
+        // Each row counts once, whichever of its codes were read.
+        self.distances.set(before + shape.passing as u64);
+        let node_of = index.nodes();
+        let candidate = |Neighbor { row, distance }| Candidate {
+            distance,
+            node: node_of[row as usize],
+        };
+        Ok(rows.into_iter().map(candidate).collect())
+    }
+}
+
+/// Compares data rows by their 8-bit codes.
+struct ByCodes<'a> {
+    search: &'a Search<'a>,
+    by_codes: &'a CodeDistances<'a>,
+    /// The data rows of the outliers, ascending.
+    outliers: Vec<u32>,
+    /// The distances at which codes can't tell whether a row is too near for the search's range.
+    start: RangeInclusive<f32>,
+}
+
+impl<'a> ByCodes<'a> {
+    fn new(search: &'a Search<'a>, by_codes: &'a CodeDistances<'a>) -> Self {
+        let order = search.index.order();
+        let outliers = search.blind_spots.outliers().iter();
+        let mut outliers = Vec::from_iter(outliers.map(|node| order[*node as usize]));
+        outliers.sort_unstable();
+        let around = |it: f32| it - margin_at(it, by_codes)..=it + margin_at(it, by_codes);
+        let no_start = f32::NEG_INFINITY..=f32::NEG_INFINITY;
+        Self {
+            search,
+            by_codes,
+            outliers,
+            start: search.range_start().map_or(no_start, around),
         }
+    }
+
+    /// The nodes of these data rows with their distances. If they are all rows, they come in the
+    /// order of the nodes, which is faster to read.
+    fn compare(&self, rows: &[u32]) -> Result<Vec<Candidate>, Cancelled> {
+        let index = self.search.index;
+        let nodes = if rows.len() == index.len() {
+            Vec::from_iter(0..rows.len() as u32)
+        } else {
+            let node_of = index.nodes();
+            Vec::from_iter(rows.iter().map(|row| node_of[*row as usize]))
+        };
         let mut compared = Vec::new();
-        scan(&nodes, by_codes, self.cancel, &mut compared)?;
+        scan(&nodes, self.by_codes, self.search.cancel, &mut compared)?;
         Ok(compared)
     }
 }
+
+impl Comparer for ByCodes<'_> {
+    const SCANNED_PER_DERIVED: usize = 12;
+
+    fn distances(&self, rows: &[u32]) -> Result<Vec<f32>, Cancelled> {
+        let index = self.search.index;
+        let compared = self.compare(rows)?;
+        Ok(if rows.len() == index.len() {
+            let nodes = index.nodes().iter();
+            nodes.map(|it| compared[*it as usize].distance).collect()
+        } else {
+            compared.iter().map(|it| it.distance).collect()
+        })
+    }
+
+    fn at_least(&self, distance: f32) -> f32 {
+        if distance < *self.start.start() {
+            f32::INFINITY
+        } else {
+            distance - margin_at(distance, self.by_codes)
+        }
+    }
+
+    fn at_most(&self, Neighbor { row, distance }: Neighbor) -> f32 {
+        // The codes of an outlier may make it seem much nearer than it is.
+        if distance > *self.start.end() && self.outliers.binary_search(&row).is_err() {
+            distance + margin_at(distance, self.by_codes)
+        } else {
+            f32::INFINITY
+        }
+    }
+}
+
+impl HnswIndex {
+    /// Estimates the cost of a search for `k` hits among `passing` rows, given that a walk would
+    /// cost `walk`. Both costs are in comparisons of 8-bit codes.
+    #[must_use]
+    pub fn search_cost(&self, walk: usize, passing: usize, k: usize) -> usize {
+        match self.scan_cost(passing, k) {
+            scan if walk < scan => walk,
+            scan if self.signs.are_derived(self.metric()) => scan,
+            _ => passing,
+        }
+    }
+
+    /// Estimates the cost of a scan as if its 1-bit codes already existed. Plans must assume that,
+    /// because a scan derives those that are missing.
+    pub(super) fn scan_cost(&self, passing: usize, k: usize) -> usize {
+        let shape = self.scan_shape(passing, k);
+        if self.is_quantized() && shape.uses_signs() {
+            passing * shape.nanos(self.len()) / shape.nanos_without_signs()
+        } else {
+            passing
+        }
+    }
+
+    fn scan_shape(&self, passing: usize, k: usize) -> ScanShape {
+        ScanShape {
+            dim: self.dim(),
+            passing,
+            k,
+            by_bytes: true,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -16,7 +16,6 @@ use super::{
     checks::{check_levels, check_permutation},
     layout::HnswLayout,
     search::Search,
-    sign_codes::SignCodes,
     target::HnswEffort,
     tuning::Tuning,
     walk::{Links, NodeDistance, greedy_search},
@@ -37,6 +36,7 @@ use crate::{
     },
     rotation::{PASSES, rotate},
     search::{Cancel, Cancelled, DistanceRange, Neighbor, SearchMethod, SearchStats},
+    sign_scan::SignCodes,
     vectors::{QueryVector, VectorData},
 };
 
@@ -54,7 +54,8 @@ pub struct HnswIndex {
     order: Section<u32>,
     /// The inverse of `order`: the node of each data row. Built by the first scan that needs it.
     nodes: Arc<OnceLock<Vec<u32>>>,
-    pub(super) signs: Arc<OnceLock<SignCodes>>,
+    /// The 1-bit codes of the indexed column, for scans.
+    pub(super) signs: SignCodes,
     /// The blind spots and search tuning, computed by [`Self::prepare`] or by the first search.
     prepared: Arc<(OnceLock<BlindSpots>, OnceLock<Tuning>)>,
     /// The rules for recall targets, read from the file or computed by [`Self::calibrate`].
@@ -297,7 +298,7 @@ impl HnswIndex {
             entry,
             order,
             nodes: Arc::default(),
-            signs: Arc::default(),
+            signs: SignCodes::default(),
             prepared: Arc::default(),
             calibration: Arc::new(Calibration::read(&file)?),
             ef_construction: word(meta::EF_CONSTRUCTION),
@@ -312,6 +313,12 @@ impl HnswIndex {
             neighbours,
             file_bytes,
         })
+    }
+
+    /// Lets scans use the 1-bit codes that the indexed column has already, or will get.
+    #[must_use]
+    pub fn with_sign_codes(self, signs: SignCodes) -> Self {
+        Self { signs, ..self }
     }
 
     /// The metric that the index was built for.

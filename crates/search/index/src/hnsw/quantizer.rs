@@ -179,14 +179,6 @@ impl QuantizedQuery {
         self.scale * (self.variance.0 + self.variance.1 * distance.abs()).sqrt()
     }
 
-    /// The distance as a function of a row's codes, without its addend: a constant, and the weight of
-    /// each code.
-    #[inline(always)]
-    pub(super) fn as_linear(&self) -> (f32, Vec<f32>) {
-        let weight = |&code: &i8| self.factor * f32::from(code);
-        (self.base, self.codes.codes().iter().map(weight).collect())
-    }
-
     /// The approximate distance to a stored row.
     #[inline(always)]
     pub(super) fn distance(&self, codes: &[u8], addend: f32) -> f32 {

@@ -5,7 +5,8 @@ use std::{cmp::Reverse, collections::BinaryHeap};
 use super::{blind_spots::BlindSpots, pool::Pool, visited::Visited};
 use crate::{
     kernel::{prefetch, prefetch_line},
-    search::{Cancel, Cancelled},
+    search::{Cancel, Cancelled, Neighbor},
+    selection::sort_key,
 };
 
 /// Number of neighbours whose data is prefetched ahead of the one that is being compared.
@@ -15,8 +16,6 @@ const PREFETCH_AHEAD: usize = 10;
 const SCAN_CHUNK: usize = 512;
 /// The same as [`PREFETCH_AHEAD`], for scans, which know all nodes in advance.
 const SCAN_AHEAD: usize = 16;
-/// The sign bit of an f32.
-const SIGN: u32 = 1 << 31;
 
 /// The distance from the query to a node.
 pub(super) trait NodeDistance {
@@ -54,24 +53,10 @@ impl Candidate {
     /// A number that sorts as the candidate does.
     #[inline(always)]
     pub(super) fn key(self) -> u64 {
-        let bits = self.distance.to_bits();
-        let sortable = if bits & SIGN == 0 { bits | SIGN } else { !bits };
-        u64::from(sortable) << 32 | u64::from(self.node)
-    }
-
-    /// The inverse of [`Self::key`].
-    #[inline(always)]
-    pub(super) fn from_key(key: u64) -> Self {
-        let sortable = (key >> 32) as u32;
-        let bits = if sortable & SIGN == 0 {
-            !sortable
-        } else {
-            sortable & !SIGN
-        };
-        Self {
-            distance: f32::from_bits(bits),
-            node: key as u32,
-        }
+        sort_key(Neighbor {
+            row: self.node,
+            distance: self.distance,
+        })
     }
 }
 

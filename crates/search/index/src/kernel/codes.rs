@@ -15,14 +15,6 @@ pub(crate) fn store(codes: &[i8], out: &mut Vec<u8>) {
     out.resize(end, 0);
 }
 
-/// Fills `out` with the first codes of a stored row.
-#[inline(always)]
-pub(crate) fn widen(stored: &[u8], out: &mut [f32]) {
-    for (x, &code) in out.iter_mut().zip(stored) {
-        *x = (i32::from(code) - BIAS) as f32;
-    }
-}
-
 /// Implementations of the inner product of codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum DotKernel {
@@ -96,11 +88,6 @@ impl CodeQuery {
             DotKernel::Neon => {}
             DotKernel::Plain => self.wide = self.narrow.iter().map(|&c| i16::from(c)).collect(),
         }
-    }
-
-    /// The codes, padded like a stored row.
-    pub(crate) fn codes(&self) -> &[i8] {
-        &self.narrow
     }
 
     /// Bytes of one stored row.

@@ -50,6 +50,10 @@ pub(crate) struct Chunk {
     codes: Box<[LazyCodes]>,
     /// Timestamp of each row's earliest delete. Changed only under the segment's write lock.
     deleted: Box<[AtomicU64]>,
+    /// A bit for each row that has a delete, at any time.
+    has_delete: Box<[AtomicU64]>,
+    /// The timestamps of the oldest and the newest row.
+    ts_range: (Timestamp, Timestamp),
     bytes: usize,
     /// The part of `bytes` that is in `scalars`.
     pub(super) scalar_bytes: usize,
@@ -104,9 +108,20 @@ impl Chunk {
             .sum();
         let vector_bytes: usize = vectors.iter().map(|(_, v)| v.bytes()).sum();
         let bytes = columns + vector_bytes + deleted.len() * size_of::<AtomicU64>();
+        let timestamps = table::timestamps(&scalars)?.clone();
+        let all = || timestamps.values().iter().copied().map(Timestamp);
+        let has_delete = deleted.chunks(64).map(|rows| {
+            let bit = |(i, ts): (usize, &AtomicU64)| u64::from(ts.load(Relaxed) != ALIVE) << i;
+            AtomicU64::new(rows.iter().enumerate().map(bit).sum())
+        });
         Ok(Self {
             base,
-            timestamps: table::timestamps(&scalars)?.clone(),
+            has_delete: has_delete.collect(),
+            ts_range: (
+                all().min().unwrap_or_default(),
+                all().max().unwrap_or_default(),
+            ),
+            timestamps,
             keys: fields::column(&scalars, schema, schema.primary().id)?,
             scalars,
             codes: vectors.iter().map(|_| LazyCodes::default()).collect(),
@@ -300,14 +315,14 @@ impl Chunk {
             .map(|(_, vectors)| vectors)
     }
 
-    /// The codes for a search of `passing` vectors, if the chunk is searched often enough to have some.
+    /// The codes for an exact search of `passing` vectors, if the chunk is searched often enough to have some.
     pub(super) fn codes(&self, spec: &SearchSpec, passing: usize) -> Option<&FlatCodes> {
         let at = self.vectors.iter().position(|(id, _)| *id == spec.field)?;
         // The codes count as memory of the growing segment, so they take none from the read's budget.
         self.codes[at].for_search(&self.vectors[at].1, spec, passing, &Cancel::new())
     }
 
-    /// The cost of a search of `passing` vectors, in comparisons of full vectors.
+    /// The cost of an exact search of `passing` vectors, in comparisons of full vectors.
     pub(super) fn scan_cost(&self, spec: &SearchSpec, passing: usize) -> usize {
         let at = self.vectors.iter().position(|(id, _)| *id == spec.field);
         at.map_or(0, |at| {
@@ -337,6 +352,7 @@ impl Chunk {
     /// row has no earlier delete.
     pub(super) fn delete(&self, i: usize, ts: Timestamp) {
         self.deleted[i].store(ts.0, Relaxed);
+        self.has_delete[i / 64].fetch_or(1 << (i % 64), Relaxed);
     }
 
     /// The rows that are visible at `at` and have not expired. `only` restricts them to these rows of the
@@ -357,7 +373,20 @@ impl Chunk {
                 && written.is_none_or(|expired| inserted > expired);
             u64::from(counts) << (i % 64)
         };
+        let (oldest, newest) = self.ts_range;
         match only {
+            // Only deletes can hide a row, so the timestamps of the others need not be read.
+            None if newest <= at && written.is_none_or(|expired| oldest > expired) => {
+                let parts = words.iter_mut().zip(&self.has_delete);
+                for ((word, has_delete), first) in parts.zip((0..).step_by(64)) {
+                    let mut unclear = has_delete.load(Relaxed);
+                    *word = !unclear;
+                    while unclear != 0 {
+                        *word |= bit(first + unclear.trailing_zeros() as usize);
+                        unclear &= unclear - 1;
+                    }
+                }
+            }
             None => {
                 for (word, first) in words.iter_mut().zip((0..).step_by(64)) {
                     let rows = first..timestamps.len().min(first + 64);

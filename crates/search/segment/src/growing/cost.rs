@@ -10,6 +10,7 @@ use crate::{
         self,
         estimate::{FOUND_ROW_COST, FilterEstimate, is_brief},
     },
+    vectors::UNDERIVED_COST,
 };
 
 /// The cost of testing whether one row is visible.
@@ -22,8 +23,7 @@ impl GrowingSegment {
     /// for a filter with a regular expression.
     #[must_use]
     pub fn search_cost(&self, spec: &SearchSpec) -> Option<u64> {
-        let compared = |chunk: &Chunk, passing| chunk.scan_cost(spec, passing);
-        let selection = self.estimate(spec.filter.as_deref(), compared)?;
+        let selection = self.estimate(spec.filter.as_deref(), |parts| scan_cost_of(spec, parts))?;
         let comparing = spec.cost_of(&self.read_schema.get(), selection.rows_max)?;
         Some(comparing.saturating_add(selection.cost))
     }
@@ -36,17 +36,19 @@ impl GrowingSegment {
         if spec.after.is_some() {
             return None;
         }
-        let selection = self.estimate(spec.filter.as_deref(), |_, passing| passing)?;
+        let selection = self.estimate(spec.filter.as_deref(), |parts| {
+            parts.iter().map(|(_, passing)| passing).sum()
+        })?;
         let found = spec.keys.as_ref().map_or(selection.rows_max, PkList::len);
         Some(selection.cost.saturating_add(found as u64 * FOUND_ROW_COST))
     }
 
-    /// Estimates the selection of the visible rows that pass a filter. `weigh` turns the number of
-    /// passing rows of a chunk into its part of `rows_max`.
+    /// Estimates the selection of the visible rows that pass a filter. `weigh` turns the chunks and
+    /// their numbers of passing rows into `rows_max`.
     fn estimate(
         &self,
         filter: Option<&Predicate>,
-        weigh: impl Fn(&Chunk, usize) -> usize,
+        weigh: impl Fn(&[(&Chunk, usize)]) -> usize,
     ) -> Option<FilterEstimate> {
         // Do not wait for the lock, which a large write holds for a long time.
         let state = self.state.try_read()?;
@@ -55,10 +57,8 @@ impl GrowingSegment {
         }
         let schema = self.read_schema.get();
         let brief = filter.filter(|filter| is_brief(filter, &schema));
-        let mut sum = FilterEstimate {
-            cost: state.rows as u64 * VISIBLE_ROW_COST,
-            rows_max: 0,
-        };
+        let mut cost = state.rows as u64 * VISIBLE_ROW_COST;
+        let mut parts = Vec::with_capacity(state.chunks.len());
         for chunk in &state.chunks {
             let part = match brief {
                 Some(filter) => {
@@ -73,11 +73,34 @@ impl GrowingSegment {
                 }
                 None => FilterEstimate::of_scan(filter, chunk.len())?,
             };
-            sum.cost = sum.cost.saturating_add(part.cost);
-            sum.rows_max += weigh(chunk, part.rows_max);
+            cost = cost.saturating_add(part.cost);
+            parts.push((&**chunk, part.rows_max));
         }
-        Some(sum)
+        let rows_max = weigh(&parts);
+        Some(FilterEstimate { cost, rows_max })
     }
+}
+
+/// The cost of searching chunks with these numbers of passing rows, in comparisons of full vectors.
+fn scan_cost_of(spec: &SearchSpec, parts: &[(&Chunk, usize)]) -> usize {
+    let passing = parts.iter().map(|(_, passing)| passing).sum();
+    let column = parts.first().and_then(|(it, _)| it.vectors(spec.field));
+    let Some(column) = column.filter(|it| it.is_scanned_by_signs(spec, passing, spec.top_k)) else {
+        return parts
+            .iter()
+            .map(|(it, passing)| it.scan_cost(spec, *passing))
+            .sum();
+    };
+    let mut rows = 0;
+    let mut underived = 0;
+    for (chunk, passing) in parts {
+        rows += chunk.len();
+        let own = chunk.vectors(spec.field);
+        if own.is_some_and(|it| !it.has_derived_signs(spec.metric)) {
+            underived += passing;
+        }
+    }
+    column.sign_scan_cost(rows, passing, spec.top_k) + UNDERIVED_COST * underived
 }
 
 /// The cost of evaluating a condition for each row of a chunk. The newest chunks are too small for

@@ -1,8 +1,10 @@
-//! Vector searches of a growing segment, which compare the allowed rows chunk by chunk.
+//! Vector searches of a growing segment, by the 1-bit codes of all chunks together or exactly.
 
-use std::{borrow::Cow, cell::Cell, time::Duration};
+use std::{borrow::Cow, cell::Cell, sync::Arc, time::Duration};
 
-use holdfast_index::{AllowedRows, BATCH_QUERIES, BitSet, Cancel, FlatCodes, Neighbor};
+use holdfast_index::{
+    AllowedRows, BATCH_QUERIES, BitSet, Cancel, FlatCodes, Neighbor, QueryVector,
+};
 use holdfast_types::CollectionSchema;
 
 use super::{GrowingSegment, chunk::Chunk};
@@ -11,7 +13,7 @@ use crate::{
     by_element::{Numbering, elements_of},
     filter::dictionary::GroupingRound,
     grouping, rows, table,
-    vectors::VectorColumn,
+    vectors::{ColumnScan, VectorColumn},
 };
 
 /// The part of a search that is in one chunk.
@@ -24,6 +26,7 @@ struct SearchedChunk<'a> {
     column: &'a VectorColumn,
     /// The allowed vectors.
     positions: Cow<'a, BitSet>,
+    /// The codes for an exact search.
     codes: Option<&'a FlatCodes>,
 }
 
@@ -60,9 +63,76 @@ fn keep_nearest(found: &mut Vec<Neighbor>, near: &[Neighbor], base: u32, k: usiz
     found.truncate(k);
 }
 
+/// The search of all chunks for one query vector. A grouping search takes several.
+struct Round<'a> {
+    spec: &'a SearchSpec,
+    query: &'a QueryVector,
+    k: usize,
+    /// Rows beyond this distance may be left out.
+    bound: f32,
+    parts: &'a [SearchedChunk<'a>],
+    /// The allowed vectors of each part.
+    positions: &'a [Cow<'a, BitSet>],
+    cancel: &'a Cancel,
+}
+
+impl Round<'_> {
+    /// `chunks` are all chunks of the segment, also those without allowed rows.
+    fn by_signs(&self, chunks: &[Arc<Chunk>]) -> Result<Vec<Neighbor>, SegmentError> {
+        let spec = self.spec;
+        let columns = chunks.iter().filter_map(|chunk| chunk.vectors(spec.field));
+        let Some(first) = columns.clone().next() else {
+            return Ok(Vec::new());
+        };
+        let encoder = first.sign_encoder_of_chunks(columns, spec.metric)?;
+        let mut scan = ColumnScan::new(spec);
+        for (part, positions) in self.parts.iter().zip(self.positions) {
+            scan.add(part.column, AllowedRows::Bits(positions), part.base)?;
+        }
+        let wanted = (self.k, self.bound);
+        scan.nearest(encoder, self.query, wanted, &|_| {}, self.cancel)
+    }
+
+    fn exactly(&self) -> Result<Vec<Neighbor>, SegmentError> {
+        let Self {
+            spec,
+            query,
+            k,
+            cancel,
+            ..
+        } = *self;
+        let mut found = Vec::new();
+        let mut within = spec.within.up_to(self.bound);
+        for (part, positions) in self.parts.iter().zip(self.positions) {
+            let allow = AllowedRows::Bits(positions);
+            let near = match part.codes {
+                None => part.column.nearest(query, spec, allow, k, cancel)?,
+                Some(codes) => {
+                    let data = part.column.data()?;
+                    let near = codes.search(&data, query, spec.metric, allow, k, &within, cancel);
+                    part.column.to_rows(near?)
+                }
+            };
+            keep_nearest(&mut found, &near, part.base, k);
+            // Later chunks need not compare what is farther than the last hit.
+            if let Some(last) = found.last().filter(|_| found.len() == k) {
+                within = within.up_to(last.distance);
+            }
+        }
+        Ok(found)
+    }
+}
+
 impl GrowingSegment {
+    /// Whether searches use codes. Those of a namespace do not, because codes would be built for the
+    /// rows of all namespaces.
+    fn may_have_codes(&self) -> bool {
+        self.only.is_none()
+    }
+
     /// The nearest rows for each query vector, nearest first. With `group_by`, the rows of a group
-    /// are adjacent. The search is exact: it compares every visible row that passes the filter.
+    /// are adjacent. The search is exact if few rows pass the filter, if the vectors have no 1-bit
+    /// codes, or if `spec` asks for it.
     ///
     /// # Errors
     /// [`SegmentError::Invalid`] if a query does not fit the field; [`SegmentError::Cancelled`].
@@ -106,8 +176,6 @@ impl GrowingSegment {
         let allowed = self.allowed_by_search(&chunks, spec, cancel)?;
         let mut total = 0;
         let mut numbering = Numbering::default();
-        // A matrix product is faster than codes.
-        let is_batch = spec.queries.len() >= BATCH_QUERIES && spec.group_by.is_none();
         let mut searched = Vec::with_capacity(allowed.len());
         for (chunk, bits) in &allowed {
             // If the field was added after these rows, none of them has a vector.
@@ -124,12 +192,7 @@ impl GrowingSegment {
                     Cow::Owned(passing.unwrap_or_else(|| elements_of(lists, bits)))
                 }
             };
-            let passing = column.lists().map_or(bits, |_| &*positions).count();
-            total += passing;
-            // Codes would be built for the rows of all namespaces.
-            let codes = (!is_batch && self.only.is_none())
-                .then(|| chunk.codes(spec, passing))
-                .flatten();
+            total += positions.count();
             let base = numbering.add(chunk.base() as u32, column);
             searched.push(SearchedChunk {
                 chunk,
@@ -137,8 +200,18 @@ impl GrowingSegment {
                 base,
                 column,
                 positions,
-                codes,
+                codes: None,
             });
+        }
+        let first = searched.first().filter(|_| self.may_have_codes());
+        let is_exact =
+            first.is_none_or(|it| !it.column.is_scanned_by_signs(spec, total, spec.top_k));
+        // A matrix product is faster than the codes of an exact search.
+        let is_batch = is_exact && spec.queries.len() >= BATCH_QUERIES && spec.group_by.is_none();
+        if is_exact && !is_batch && self.may_have_codes() {
+            for part in &mut searched {
+                part.codes = part.chunk.codes(spec, part.positions.count());
+            }
         }
         let distances = Cell::new(0);
         let mut answers = Vec::with_capacity(spec.queries.len());
@@ -155,29 +228,26 @@ impl GrowingSegment {
         }
         for (at, (query, of_batch)) in spec.queries.iter().zip(batch).enumerate() {
             let nearest = |k: usize, full: &[GroupValue]| -> Result<Vec<Neighbor>, SegmentError> {
-                let mut found = Vec::new();
-                let mut within = spec.within.up_to(bounds.of(at));
-                for part in &searched {
-                    let positions = part.outside_groups(&schema, spec, full, k, cancel)?;
-                    distances.update(|sum| sum + positions.count());
-                    let allow = AllowedRows::Bits(&positions);
-                    let near = match part.codes {
-                        None => part.column.nearest(query, spec, allow, k, cancel)?,
-                        Some(codes) => {
-                            let data = part.column.data()?;
-                            let metric = spec.metric;
-                            let near =
-                                codes.search(&data, query, metric, allow, k, &within, cancel);
-                            part.column.to_rows(near?)
-                        }
-                    };
-                    keep_nearest(&mut found, &near, part.base, k);
-                    // Later chunks need not compare what is farther than the last hit.
-                    if let Some(last) = found.last().filter(|_| found.len() == k) {
-                        within = within.up_to(last.distance);
-                    }
+                let positions = searched
+                    .iter()
+                    .map(|part| part.outside_groups(&schema, spec, full, k, cancel))
+                    .collect::<Result<Vec<_>, _>>()?;
+                let passing = positions.iter().map(|it| it.count()).sum();
+                distances.update(|sum| sum + passing);
+                let round = Round {
+                    spec,
+                    query,
+                    k,
+                    bound: bounds.of(at),
+                    parts: &searched,
+                    positions: &positions,
+                    cancel,
+                };
+                if !is_exact && searched[0].column.is_scanned_by_signs(spec, passing, k) {
+                    round.by_signs(&chunks)
+                } else {
+                    round.exactly()
                 }
-                Ok(found)
             };
             let found = match &spec.group_by {
                 None if is_batch => of_batch.into_iter().map(|n| (n, None)).collect(),
@@ -202,7 +272,7 @@ impl GrowingSegment {
         let work = SearchWork {
             segment: self.id,
             is_growing: true,
-            method: if searched.iter().any(|part| part.codes.is_some()) {
+            method: if !is_exact || searched.iter().any(|part| part.codes.is_some()) {
                 Method::CodeScan
             } else if searched.is_empty() {
                 Method::Skipped

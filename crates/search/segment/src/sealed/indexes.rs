@@ -11,7 +11,8 @@ use roaring::RoaringBitmap;
 
 use super::{Core, Prefetch, RangedIndex, SealedSegment};
 use crate::{
-    DamagedSegment, IndexBuild, IndexFile, JsonCast, Prefilter, file::blocks::damaged, filter::text,
+    DamagedSegment, IndexBuild, IndexFile, JsonCast, Prefilter, file::blocks::damaged,
+    filter::text, vectors::VectorColumn,
 };
 
 /// One index of a segment.
@@ -95,6 +96,8 @@ impl OpenIndex {
                     let vector = |row: u32| std::iter::once(data.row_bytes(row as usize));
                     graph.prepare(&data, &|row| prefetch(&mut vector(row)));
                 }
+                let signs = core.vectors(file.field).ok().and_then(VectorColumn::signs);
+                let graph = graph.with_sign_codes(signs.cloned().unwrap_or_default());
                 Kind::Vectors(VectorIndex::Hnsw(graph.into()))
             }
             IndexBuild::Ivf { metric, .. } => {

@@ -5,10 +5,10 @@ use holdfast_index::{BATCH_QUERIES, HnswEffort, IvfIndex, RecallTarget};
 use super::{SealedSegment, beam::Beam, indexes::VectorIndex, visibility::RowSet};
 use crate::{
     SearchParams, SearchSpec,
-    vectors::{LazyCodes, VectorColumn},
+    vectors::{LazyCodes, UNDERIVED_COST, VectorColumn},
 };
 
-/// A segment with fewer vectors than this is searched exactly, unless the search is large.
+/// A segment with fewer vectors than this is scanned without its index, unless the search is large.
 pub(super) const FLAT_ROWS: usize = 4_096;
 /// A search is large from this number of rows in all its segments. Many small segments, such as those
 /// of many partitions, would otherwise be compared row by row.
@@ -30,7 +30,7 @@ const BIT_CODES_PER_VECTOR: usize = 16;
 pub(super) enum Plan<'a> {
     /// No row passes.
     Nothing,
-    /// Exact search: compares every allowed row.
+    /// Scans the allowed rows without an index.
     Flat,
     /// Searches the index.
     Index(&'a VectorIndex),
@@ -58,6 +58,13 @@ impl SealedSegment {
         let column = core.vectors(spec.field).ok()?;
         let vectors = column.positions();
         let compared = match self.plan_among(spec, vectors, passing, rows_searched) {
+            Plan::Flat if column.is_scanned_by_signs(spec, passing, spec.top_k) => {
+                if column.has_derived_signs(spec.metric) {
+                    column.sign_scan_cost(vectors, passing, spec.top_k)
+                } else {
+                    UNDERIVED_COST * passing
+                }
+            }
             Plan::Nothing | Plan::Flat => self
                 .flat_codes(spec)
                 .map_or(passing, |codes| codes.scan_cost(column, spec, passing)),

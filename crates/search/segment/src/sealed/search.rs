@@ -27,9 +27,9 @@ impl SealedSegment {
     /// The nearest rows for each query vector, nearest first. With `group_by`, the rows of a group
     /// are adjacent.
     ///
-    /// The search is exact if few rows pass the filter, if there is no index for the metric, or if
-    /// `spec` asks for it. If an index finds fewer rows than it should, the search is repeated
-    /// exactly.
+    /// The search is exact if few rows pass the filter, if the vectors have neither an index for the
+    /// metric nor 1-bit codes, or if `spec` asks for it. If an index finds fewer rows than it should,
+    /// the search is repeated exactly.
     ///
     /// # Errors
     /// [`SegmentError::Invalid`] if a query does not fit the field; [`SegmentError::Cancelled`].
@@ -209,7 +209,8 @@ impl SealedSegment {
             Plan::Index(_) | Plan::Flat | Plan::Nothing => None,
         };
         let mut search = VectorSearch::new(spec, &column, allowed, plan, cancel);
-        if spec.within.from != Bound::Unbounded {
+        let scans_signs = search.scans_signs(spec.top_k);
+        if scans_signs || spec.within.from != Bound::Unbounded {
             search.prefetch = if_needed(prefetch);
         }
         search.prepare_scan(self.flat_codes(spec), prefetch);
@@ -218,7 +219,7 @@ impl SealedSegment {
             lists.map(|(at, query)| search.candidates(query, beam, bounds.of(at), prefetch));
         Ok(Candidates {
             lists: match search.plan {
-                Plan::Flat if !column.is_ranged() && search.codes.is_none() => {
+                Plan::Flat if !scans_signs && !column.is_ranged() && search.codes.is_none() => {
                     search.flat_batch()?
                 }
                 _ => all(lists)?,
@@ -251,10 +252,10 @@ impl SealedSegment {
         )?;
         let allowed = filter.narrow(allowed);
         let plan = self.plan(spec, column, &allowed);
-        if !matches!(plan, Plan::Index(_)) {
+        let mut search = VectorSearch::new(spec, column, allowed, plan, cancel);
+        if !matches!(search.plan, Plan::Index(_)) && !search.scans_signs(spec.top_k) {
             return Ok(None);
         }
-        let mut search = VectorSearch::new(spec, column, allowed, plan, cancel);
         search.prefetch = if_needed(prefetch);
         let mut lists = Vec::new();
         for query in spec.queries.iter() {

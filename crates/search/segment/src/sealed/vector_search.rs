@@ -18,7 +18,7 @@ use super::{
 use crate::{
     Method, SearchSpec, SegmentError,
     minhash::Signatures,
-    vectors::{LazyCodes, VectorColumn},
+    vectors::{ColumnScan, LazyCodes, VectorColumn},
 };
 
 /// An exact search prefetches up to this number of vectors. More of them lie close enough together
@@ -39,7 +39,7 @@ pub(super) struct VectorSearch<'a> {
     pub(super) plan: Plan<'a>,
     /// The codes by which an exact search rules out most rows.
     pub(super) codes: Option<&'a FlatCodes>,
-    /// Prefetches the vectors that an index compares during its own search.
+    /// Prefetches the vectors that an index or a scan compares during its own search.
     pub(super) prefetch: Option<Prefetch<'a>>,
     pub(super) cancel: &'a Cancel,
     /// The most expensive method so far, and the number of distances.
@@ -67,10 +67,16 @@ impl<'a> VectorSearch<'a> {
         }
     }
 
+    /// Whether a search for `k` hits scans by 1-bit codes, without an index.
+    pub(super) fn scans_signs(&self, k: usize) -> bool {
+        matches!(self.plan, Plan::Flat)
+            && self.column.is_scanned_by_signs(self.spec, self.passing, k)
+    }
+
     /// Gets the codes for an exact search. Without codes, prefetches the vectors if only a few pass
     /// the filter.
     pub(super) fn prepare_scan(&mut self, codes: Option<&'a LazyCodes>, prefetch: Prefetch<'_>) {
-        if !matches!(self.plan, Plan::Flat) {
+        if !matches!(self.plan, Plan::Flat) || self.scans_signs(self.spec.top_k) {
             return;
         }
         self.codes =
@@ -247,12 +253,20 @@ impl<'a> VectorSearch<'a> {
         k: usize,
         bound: f32,
     ) -> Result<Vec<Neighbor>, SegmentError> {
-        self.count(Method::ExactScan, self.passing as u64);
         let allowed = self.allowed.some();
         let positions = allowed.map(|bits| self.column.allowed_positions(bits));
         let allow = positions
             .as_deref()
             .map_or(AllowedRows::All, AllowedRows::Bits);
+        if self.scans_signs(k) {
+            self.count(Method::CodeScan, self.passing as u64);
+            let mut scan = ColumnScan::new(self.spec);
+            scan.add(self.column, allow, 0)?;
+            let encoder = self.column.sign_encoder(self.spec.metric)?;
+            let read_ahead = |positions: &[u32]| self.read_ahead(positions);
+            return scan.nearest(encoder, query, (k, bound), &read_ahead, self.cancel);
+        }
+        self.count(Method::ExactScan, self.passing as u64);
         let Some(codes) = self.codes else {
             return self.column.nearest(query, self.spec, allow, k, self.cancel);
         };

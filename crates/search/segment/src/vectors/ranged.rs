@@ -218,6 +218,7 @@ impl VectorColumn {
             len,
             ranged: Some(Arc::new(ranged)),
             lists,
+            signs: None,
             ..empty
         })
     }

@@ -1,4 +1,4 @@
-//! A copy of some rows' [1-bit codes](super::sign_codes) in blocks of 32, which a scan reads in order.
+//! A copy of some rows' [1-bit codes](super::codes) in blocks of 32, which a scan reads in order.
 //!
 //! Such a scan pays for every row of the copy, so that holds only the rows that recent scans have
 //! asked for. It leaves out deleted and expired rows, and those that a constant filter refuses. A scan
@@ -6,8 +6,12 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::sign_codes::{Reserved, Table};
-use crate::{allow::BitSet, kernel::lookup::ROWS, search::Cancel};
+use super::codes::{Reserved, Table};
+use crate::{
+    allow::BitSet,
+    kernel::lookup::ROWS,
+    search::{Cancel, SparePriority},
+};
 
 /// The cost of gathering a row's code from the table. Reading it from a stored block costs one.
 pub(super) const GATHER_COST: usize = 3;
@@ -22,7 +26,7 @@ pub(super) const REPLACING_SCANS_MIN: usize = PERIOD_SCANS / 2;
 /// rows would take a large part of what a copy can save.
 const SHARE_MIN_DIVISOR: usize = 32;
 
-/// The codes of some data rows, in blocks.
+/// The codes of some rows, in blocks.
 pub(super) struct StoredBlocks {
     members: BitSet,
     /// The members in ascending order, which is their order in the blocks.
@@ -37,7 +41,7 @@ impl StoredBlocks {
         let block_words = table.block_words();
         let words = count.div_ceil(ROWS) * block_words;
         let other_bytes = count * size_of::<u32>() + size_of_val(members.words());
-        let mut codes = Reserved::zeros(words, other_bytes, cancel)?;
+        let mut codes = Reserved::zeros(words, other_bytes, SparePriority::Low, cancel)?;
         let rows = members.positions();
         for (rows, block) in rows.chunks(ROWS).zip(codes.words.chunks_mut(block_words)) {
             table.gather(rows, block);
@@ -73,12 +77,6 @@ struct Demand {
 }
 
 impl BlockCache {
-    /// Whether there is a copy of the right size for a scan of this many rows.
-    pub(super) fn may_serve(&self, rows: usize) -> bool {
-        self.stored()
-            .is_some_and(|it| rows <= it.rows.len() && it.saves_time_for(rows))
-    }
-
     /// Returns blocks that contain all rows of `allowed`, if reading those is faster than
     /// gathering. May make a new copy for later scans, which takes as long as several scans.
     pub(super) fn for_scan(

@@ -1,0 +1,148 @@
+//! Decides whether rows without an index are scanned by their 1-bit codes, and runs that scan.
+
+use std::{ops::Bound, sync::Arc};
+
+use holdfast_index::{
+    AllowedRows, Cancel, Neighbor, QueryVector, ScanShape, ScannedColumn, SignCodes, SignEncoder,
+    SignScan,
+};
+use holdfast_types::Metric;
+
+use super::VectorColumn;
+use crate::{SearchSpec, SegmentError};
+
+/// A scan that lacks codes compares all rows, and derives codes for about as long again.
+pub(crate) const UNDERIVED_COST: usize = 2;
+/// Vector elements that are compared in a nanosecond, if they are in the processor's cache.
+const ELEMENTS_PER_NANOSECOND: usize = 4;
+
+/// A scan by 1-bit codes of the columns that one segment has for a field.
+pub(crate) struct ColumnScan<'a> {
+    spec: &'a SearchSpec,
+    columns: Vec<&'a VectorColumn>,
+    scanned: Vec<ScannedColumn<'a>>,
+}
+
+impl<'a> ColumnScan<'a> {
+    pub(crate) fn new(spec: &'a SearchSpec) -> Self {
+        Self {
+            spec,
+            columns: Vec::new(),
+            scanned: Vec::new(),
+        }
+    }
+
+    /// Adds the allowed positions of a column. The hits of the scan have their row plus `base`.
+    pub(crate) fn add(
+        &mut self,
+        column: &'a VectorColumn,
+        allow: AllowedRows<'a>,
+        base: u32,
+    ) -> Result<(), SegmentError> {
+        self.columns.push(column);
+        self.scanned.push(ScannedColumn {
+            data: column.data()?,
+            codes: column.required_signs()?,
+            allow,
+            first: base,
+        });
+        Ok(())
+    }
+
+    /// The `k` nearest rows that are not beyond `bound`. `read_ahead` gets positions plus `base`.
+    pub(crate) fn nearest(
+        &self,
+        encoder: &Arc<SignEncoder>,
+        query: &QueryVector,
+        (k, bound): (usize, f32),
+        read_ahead: &dyn Fn(&[u32]),
+        cancel: &Cancel,
+    ) -> Result<Vec<Neighbor>, SegmentError> {
+        let params = &self.spec.params;
+        let scan = SignScan {
+            columns: &self.scanned,
+            encoder,
+            k,
+            // A search with a fixed effort has no target.
+            recall: params
+                .recall
+                .filter(|_| params.ef.or(params.nprobe).is_none()),
+            within: &self.spec.within,
+            bound,
+            read_ahead,
+            cancel,
+        };
+        let mut hits = scan.run(query)?;
+        for hit in &mut hits {
+            let at = self.scanned.partition_point(|it| it.first <= hit.row) - 1;
+            if let Some(rows) = self.columns[at].rows() {
+                let base = self.scanned[at].first;
+                hit.row = base + rows[(hit.row - base) as usize];
+            }
+        }
+        Ok(hits)
+    }
+}
+
+impl VectorColumn {
+    /// The column's 1-bit codes, derived or not. `None` if it can't have any.
+    pub(crate) fn signs(&self) -> Option<&SignCodes> {
+        self.signs.as_ref()
+    }
+
+    fn required_signs(&self) -> Result<&SignCodes, SegmentError> {
+        let missing = || SegmentError::Internal("these vectors have no 1-bit codes".to_owned());
+        self.signs().ok_or_else(missing)
+    }
+
+    /// Whether a search without an index for `k` of `passing` vectors like these uses 1-bit codes.
+    /// Otherwise it is exact.
+    pub(crate) fn is_scanned_by_signs(&self, spec: &SearchSpec, passing: usize, k: usize) -> bool {
+        // No later page of an iterator returns a row that one page has lost.
+        let is_page = spec.params.visits_all || spec.within.from != Bound::Unbounded;
+        self.signs.is_some()
+            && matches!(spec.metric, Metric::L2 | Metric::Ip | Metric::Cosine)
+            && !spec.params.exact
+            && !is_page
+            && self.scan_shape(passing, k).uses_signs()
+    }
+
+    /// Whether the 1-bit codes for a metric are all there.
+    pub(crate) fn has_derived_signs(&self, metric: Metric) -> bool {
+        self.signs().is_some_and(|it| it.are_derived(metric))
+    }
+
+    /// The cost of a scan by derived 1-bit codes of `passing` of `rows` vectors like these, in
+    /// comparisons of full vectors.
+    pub(crate) fn sign_scan_cost(&self, rows: usize, passing: usize, k: usize) -> usize {
+        self.scan_shape(passing, k).nanos(rows) * ELEMENTS_PER_NANOSECOND / self.dim
+    }
+
+    fn scan_shape(&self, passing: usize, k: usize) -> ScanShape {
+        ScanShape {
+            dim: self.dim,
+            passing,
+            k,
+            by_bytes: false,
+        }
+    }
+
+    /// The encoder for a scan of this column alone.
+    pub(crate) fn sign_encoder(&self, metric: Metric) -> Result<&Arc<SignEncoder>, SegmentError> {
+        let data = self.data()?;
+        let make = || SignEncoder::of_column(&data, metric);
+        Ok(self.required_signs()?.encoder(metric, make))
+    }
+
+    /// The encoder for scans of all chunks of a growing segment, of which this is the first. It comes
+    /// from the segment's first vectors, so that no hit depends on how far chunks have been merged.
+    pub(crate) fn sign_encoder_of_chunks<'a>(
+        &self,
+        all: impl Iterator<Item = &'a Self>,
+        metric: Metric,
+    ) -> Result<&Arc<SignEncoder>, SegmentError> {
+        let columns = all.map(Self::data).collect::<Result<Vec<_>, _>>()?;
+        let make = || SignEncoder::of_first_rows(&columns, metric);
+        Ok(self.required_signs()?.encoder(metric, make))
+    }
+}
