@@ -10,6 +10,8 @@
 //! | `kernel`    | distance functions, chosen once per search   |
 //! | `rotation`  | the random rotation before 1-bit codes       |
 //! | [`flat`]    | exact search                                 |
+//! | [`sign_scan`] | the scan that rules out rows by 1-bit codes |
+//! | `selection` | the nearest rows that a scan has found       |
 //! | [`max_sim`] | exact distances between lists of vectors     |
 //! | [`method`]  | chooses between a walk and a scan            |
 //! | [`hnsw`]    | the graph index over dense vectors           |
@@ -45,6 +47,8 @@ mod rows;
 pub mod rtree;
 pub mod scalar;
 pub mod search;
+mod selection;
+pub mod sign_scan;
 pub mod sparse;
 pub mod vectors;
 
@@ -61,7 +65,7 @@ pub use hnsw::{
 pub use ivf::{IvfIndex, IvfParams, IvfSearch, build_ivf, calibrate_ivf};
 pub use kernel::with_wide_vectors;
 pub use max_sim::ListQuery;
-pub use method::{Choice, Forced, is_too_small_for_index};
+pub use method::{Choice, Forced, ScanShape, is_too_small_for_index};
 pub use ranges::{FileBlock, MissingBlocks, RangedFile, ReadError, read_unverified};
 pub use rtree::{RTreeIndex, build_rtree};
 pub use scalar::{RowLists, ScalarIndex, ScalarIndexKind, build_scalar};
@@ -69,6 +73,7 @@ pub use search::{
     Cancel, Cancelled, DistanceRange, MemorySource, Neighbor, SearchMethod, SearchStats,
     SpareMemory, SparePriority,
 };
+pub use sign_scan::{ScannedColumn, SignCodes, SignEncoder, SignScan, has_sign_codes};
 pub use sparse::{
     SparseIndex, SparseScoring, SparseValues, TermStatistics, build_sparse, flat_sparse_search,
     flat_term_statistics, sparse_build_memory,

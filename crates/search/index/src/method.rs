@@ -3,7 +3,10 @@
 //! The choice depends only on a [`SearchShape`], never on what is cached, so it is the same on every
 //! replica. Costs are nanoseconds on a Xeon of 2 GHz. `benches/methods` checks them.
 
-use crate::{kernel::lookup::BITS_MAX, search::SearchMethod};
+use crate::{
+    search::SearchMethod,
+    sign_scan::{CENTRE_SAMPLE, GATHER_COST, SIGN_DIMS, bits_for},
+};
 
 /// A search among fewer rows than this compares their vectors.
 const INDEXED_ROWS_MIN: usize = 128;
@@ -18,8 +21,6 @@ const RANKED_LIMIT_MAX: usize = 40;
 const HITS_RANKED_WELL: usize = 10;
 /// From this fixed beam width on, a screened walk is faster than a ranked one of the same recall.
 const SCREENED_WIDTH_MIN: usize = 96;
-/// Minimum dimension for scans of 1-bit codes. Below it, their estimates rule out too few rows.
-const SIGN_DIM_MIN: usize = 64;
 
 /// Comparing a vector, among others that are read in order.
 const VECTOR: Price = Price(10.0, 0.5);
@@ -42,8 +43,6 @@ const CODE_SLOT: Price = Price(400.0, 3.0);
 const VECTOR_SLOT: Price = Price(800.0, 12.0);
 /// The way from the entry of a graph to the query costs as much as this many slots.
 const APPROACH_SLOTS: f64 = 12.0;
-/// Gathering a row's 1-bit code into a block takes this many times as long as reading it from one.
-const GATHERING: f64 = 3.0;
 /// About how many rows 1-bit codes do not rule out, for each hit.
 const KEPT_PER_HIT: f64 = 12.0;
 /// About how many more vectors than hits are compared after a search by codes.
@@ -53,9 +52,17 @@ const RESCORED_EXTRA: usize = 8;
 #[derive(Clone, Copy)]
 struct Price(f64, f64);
 
+impl Price {
+    fn at(self, dim: usize) -> f64 {
+        self.0 + self.1 * dim as f64
+    }
+}
+
 /// What a graph has besides its links.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum GraphCodes {
+    /// There is no graph. A scan by 1-bit codes compares the vectors of the rows that remain.
+    NoGraph,
     /// Nothing, so searches compare vectors.
     None,
     /// The 8-bit codes of the rows.
@@ -74,7 +81,7 @@ pub(crate) enum BeamWidth {
     Expected(usize),
 }
 
-/// All that decides the method of a search in a graph index.
+/// All that decides the method of a search.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SearchShape {
     pub(crate) rows: usize,
@@ -113,6 +120,44 @@ pub fn is_too_small_for_index(passing: usize, limit: usize) -> bool {
     passing < INDEXED_ROWS_MIN || limit >= passing / 2
 }
 
+/// All that decides how rows without an index are scanned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ScanShape {
+    /// The dimension of the vectors, which are neither binary nor sparse.
+    pub dim: usize,
+    /// The number of allowed rows.
+    pub passing: usize,
+    /// The number of hits.
+    pub k: usize,
+}
+
+impl ScanShape {
+    /// Whether the scan rules out rows by their 1-bit codes. Otherwise it is exact. That does not
+    /// depend on the rows that are not allowed, whose number in a growing segment changes with time.
+    #[must_use]
+    pub fn uses_signs(&self) -> bool {
+        self.among(GATHER_COST * self.passing).choose().method == SearchMethod::SignScan
+    }
+
+    /// The time of the scan by derived 1-bit codes in a column of `rows` rows, in nanoseconds.
+    #[must_use]
+    pub fn nanos(&self, rows: usize) -> u64 {
+        self.among(rows).by(SearchMethod::SignScan).nanos
+    }
+
+    fn among(&self, rows: usize) -> SearchShape {
+        SearchShape {
+            rows,
+            passing: Some(self.passing),
+            limit: self.k,
+            dim: self.dim,
+            codes: GraphCodes::NoGraph,
+            width: BeamWidth::Fixed(0),
+            forced: None,
+        }
+    }
+}
+
 impl SearchShape {
     /// The cheapest method that serves this search.
     pub(crate) fn choose(&self) -> Choice {
@@ -133,7 +178,11 @@ impl SearchShape {
             (Some(Forced::Walk), _) => true,
             (None, _) => walk.nanos < scan.nanos,
         };
-        if is_cheaper { walk } else { scan }
+        if is_cheaper && self.can_use(walk.method) {
+            walk
+        } else {
+            scan
+        }
     }
 
     /// The cheapest scan.
@@ -155,7 +204,7 @@ impl SearchShape {
             return walk;
         }
         match (self.codes, self.width) {
-            (GraphCodes::None, _) => SearchMethod::VectorWalk,
+            (GraphCodes::NoGraph | GraphCodes::None, _) => SearchMethod::VectorWalk,
             (GraphCodes::Bytes, _) => SearchMethod::CodeWalk,
             (GraphCodes::Blocks, BeamWidth::Expected(_)) if self.limit <= RANKED_LIMIT_MAX => {
                 SearchMethod::RankedWalk
@@ -185,14 +234,19 @@ impl SearchShape {
 
     /// Whether the index has what a method needs for this search.
     fn can_use(&self, method: SearchMethod) -> bool {
-        let has_codes = self.codes != GraphCodes::None;
+        let has_codes = matches!(self.codes, GraphCodes::Bytes | GraphCodes::Blocks);
         let has_blocks = self.codes == GraphCodes::Blocks;
         match method {
             SearchMethod::RankedWalk => has_blocks,
             SearchMethod::ScreenedWalk => has_blocks && !self.walks_among_passing_rows(),
             SearchMethod::CodeWalk | SearchMethod::CodeScan => has_codes,
-            SearchMethod::VectorWalk => !has_codes,
-            SearchMethod::SignScan => has_codes && (SIGN_DIM_MIN..=BITS_MAX).contains(&self.dim),
+            SearchMethod::VectorWalk => self.codes == GraphCodes::None,
+            SearchMethod::SignScan => {
+                // The encoder of a growing segment comes from its first rows.
+                self.codes != GraphCodes::None
+                    && SIGN_DIMS.contains(&self.dim)
+                    && self.passing() >= CENTRE_SAMPLE
+            }
             SearchMethod::ExactScan => true,
             SearchMethod::IvfLists => false,
         }
@@ -200,8 +254,10 @@ impl SearchShape {
 
     /// The beam width at which a walk of this kind costs as much as the cheapest scan.
     pub(crate) fn width_max(&self, walk: SearchMethod) -> usize {
-        if self.forced.is_some() {
-            return self.rows.min(WIDTH_MAX);
+        match self.forced {
+            Some(Forced::Method(method)) if !method.is_walk() => return 0,
+            Some(_) => return (self.rows / EXACT_ROWS_PER_SLOT).min(WIDTH_MAX),
+            None => {}
         }
         let slots = (self.scan().nanos as f64 - self.overhead(walk)) / self.slot(walk);
         ((slots - APPROACH_SLOTS) as usize).min(WIDTH_MAX)
@@ -220,9 +276,13 @@ impl SearchShape {
             }
             SearchMethod::CodeScan => passing * per_row(CODE, SCATTERED_CODE),
             SearchMethod::SignScan => {
-                let read = (GATHERING * passing).min(self.rows as f64);
+                let read = (GATHER_COST as f64 * passing).min(self.rows as f64);
                 let kept = (KEPT_PER_HIT * self.limit as f64).min(passing);
-                read * self.of(SIGNS) + kept * self.of(SCATTERED_CODE)
+                let compared = match self.codes {
+                    GraphCodes::NoGraph => SCATTERED_VECTOR,
+                    _ => SCATTERED_CODE,
+                };
+                read * SIGNS.at(bits_for(self.dim)) + kept * self.of(compared)
             }
             walk => (APPROACH_SLOTS + self.slots(walk)) * self.slot(walk),
         };
@@ -238,6 +298,7 @@ impl SearchShape {
         let by_codes = self.of(CODE_QUERY) + rescored * self.of(SCATTERED_VECTOR);
         match method {
             SearchMethod::ExactScan | SearchMethod::IvfLists | SearchMethod::VectorWalk => 0.0,
+            SearchMethod::SignScan if self.codes == GraphCodes::NoGraph => self.of(SIGN_QUERY),
             SearchMethod::CodeWalk | SearchMethod::CodeScan => by_codes,
             SearchMethod::RankedWalk | SearchMethod::ScreenedWalk | SearchMethod::SignScan => {
                 by_codes + self.of(SIGN_QUERY)
@@ -296,7 +357,7 @@ impl SearchShape {
         self.passing().max(1) as f64 / self.rows.max(1) as f64
     }
 
-    fn of(&self, Price(fixed, per_dimension): Price) -> f64 {
-        fixed + per_dimension * self.dim as f64
+    fn of(&self, price: Price) -> f64 {
+        price.at(self.dim)
     }
 }

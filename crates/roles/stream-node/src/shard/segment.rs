@@ -134,7 +134,7 @@ impl Readable for MemorySegment {
     ) -> Result<(Vec<Vec<Hit>>, SearchWork), Failure> {
         self.mark_searched();
         let (hits, work) = Readable::search(&self.rows, spec, bounds, cancel)?;
-        if work.method == Method::CodeScan {
+        if matches!(work.method, Method::SignScan | Method::CodeScan) {
             // The search may have built quantized codes, which take memory.
             self.memory.lock().resize(self.bytes());
         }

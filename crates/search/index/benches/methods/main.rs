@@ -9,8 +9,8 @@ use std::{hint::black_box, path::Path, process::ExitCode};
 
 use holdfast_index::{
     AllowedRows, BitSet, Cancel, DistanceRange, Forced, HnswEffort, HnswIndex, HnswParams,
-    QueryVector, RecallTarget, SearchMethod, VectorData, build_hnsw, calibrate_hnsw,
-    is_too_small_for_index, lay_out_fast,
+    QueryVector, RecallTarget, SearchMethod, SignCodes, SignEncoder, VectorData, build_hnsw,
+    calibrate_hnsw, is_too_small_for_index, lay_out_fast,
 };
 use holdfast_types::Metric;
 use rand::{Rng, SeedableRng, rngs::StdRng};
@@ -170,14 +170,16 @@ fn measure(set: &Set) -> f64 {
         rows.for_each(|row| bits.set(row));
         bits
     });
+    let signs = SignCodes::default();
+    signs.encoder(metric, || SignEncoder::of_column(data, metric));
+    let derived = signs.derive(data, metric, cancel);
+    derived.expect("nothing is cancelled");
     let mut worst = 0.0_f64;
     for file in [compact, fast] {
         let file = calibrate_hnsw(file, data, cancel).expect("the calibration succeeds");
-        let index = &HnswIndex::open(file.into()).expect("the file is valid");
+        let index = HnswIndex::open(file.into()).expect("the file is valid");
+        let index = &index.with_sign_codes(signs.clone());
         index.prepare(data, &drop);
-        index
-            .derive_sign_codes(cancel)
-            .expect("nothing is cancelled");
         let layout = index.layout();
         println!(
             "\n{}, {} x {dim}, {layout:?}; microseconds",

@@ -96,7 +96,7 @@ impl Search<'_> {
         let shape = self.shape(0);
         let method = match shape.codes {
             GraphCodes::Blocks => SearchMethod::ScreenedWalk,
-            GraphCodes::Bytes | GraphCodes::None => SearchMethod::CodeWalk,
+            _ => SearchMethod::CodeWalk,
         };
         // This way takes two walks, but a scan of a range also costs at least twice as much as others.
         let rows_max = shape.width_max(method);

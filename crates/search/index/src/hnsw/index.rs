@@ -16,7 +16,6 @@ use super::{
     checks::{check_levels, check_permutation},
     layout::HnswLayout,
     search::Search,
-    sign_codes::SignCodes,
     target::HnswEffort,
     tuning::Tuning,
     walk::{Links, NodeDistance, greedy_search},
@@ -38,6 +37,7 @@ use crate::{
     method::{BeamWidth, Choice, Forced, GraphCodes, SearchShape},
     rotation::{PASSES, rotate},
     search::{Cancel, Cancelled, DistanceRange, Neighbor, SearchMethod, SearchStats},
+    sign_scan::SignCodes,
     vectors::{QueryVector, VectorData},
 };
 
@@ -55,7 +55,8 @@ pub struct HnswIndex {
     order: Section<u32>,
     /// The inverse of `order`: the node of each data row. Built by the first scan that needs it.
     nodes: Arc<OnceLock<Vec<u32>>>,
-    pub(super) signs: Arc<OnceLock<SignCodes>>,
+    /// The 1-bit codes of the indexed column, for scans.
+    pub(super) signs: SignCodes,
     /// The blind spots and search tuning, computed by [`Self::prepare`] or by the first search.
     prepared: Arc<(OnceLock<BlindSpots>, OnceLock<Tuning>)>,
     /// The rules for recall targets, read from the file or computed by [`Self::calibrate`].
@@ -299,7 +300,7 @@ impl HnswIndex {
             entry,
             order,
             nodes: Arc::default(),
-            signs: Arc::default(),
+            signs: SignCodes::default(),
             prepared: Arc::default(),
             calibration: Arc::new(Calibration::read(&file)?),
             ef_construction: word(meta::EF_CONSTRUCTION),
@@ -315,6 +316,12 @@ impl HnswIndex {
             file_bytes,
             forced: None,
         })
+    }
+
+    /// Lets scans use the 1-bit codes that the indexed column has already, or will get.
+    #[must_use]
+    pub fn with_sign_codes(self, signs: SignCodes) -> Self {
+        Self { signs, ..self }
     }
 
     /// The metric that the index was built for.
@@ -475,7 +482,7 @@ impl HnswIndex {
     }
 
     /// The method and the cost of a search for `k` hits. `passing` is the number of allowed rows, or
-    /// `None` for [`AllowedRows::All`].
+    /// `None` for [`AllowedRows::All`]. Before [`Self::prepare`], the search may still choose otherwise.
     #[must_use]
     pub fn choose(&self, k: usize, effort: HnswEffort, passing: Option<usize>) -> Choice {
         let effort = match (effort, self.prepared.1.get()) {
@@ -483,7 +490,13 @@ impl HnswIndex {
             (HnswEffort::Beam(ef), None) => HnswEffort::Beam(ef.max(k)),
             (target, _) => target,
         };
-        self.shape(k, k, effort, passing).choose()
+        let shape = self.shape(k, k, effort, passing);
+        let mut choice = shape.choose();
+        if choice.method == SearchMethod::SignScan && !self.signs.are_derived(self.metric) {
+            // Such a scan compares all 8-bit codes, and derives 1-bit codes for as long again.
+            choice.nanos = 2 * shape.by(SearchMethod::CodeScan).nanos;
+        }
+        choice
     }
 
     /// The shape of a search for `k` hits. With a recall target, its walk keeps `wanted` allowed rows.

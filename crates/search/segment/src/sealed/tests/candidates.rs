@@ -89,7 +89,7 @@ fn many_segments_compare_about_as_many_vectors_as_one_and_lose_no_hit() {
 
         let ordinary = &segments[..segments.len() - 1];
         let (hits, work, named) = together(ordinary, &spec, LARGE);
-        assert_eq!(work[0].method, Method::Graph);
+        assert_eq!(work[0].method, Method::CodeWalk);
         assert!((20 * 10..20 * 15).contains(&named), "{named} vectors");
         // Equal hits have equal distances, bit for bit.
         let exact = exactly(ordinary, &spec);
