@@ -60,7 +60,9 @@ NUMBERS = itertools.cycle(range(900))
 @contextlib.contextmanager
 def serving(binary: Path, work: Path, *wrapper: str) -> Iterator[tuple[Server, MilvusClient]]:
     """A server, and its client."""
-    server = Server(work / "data", work / "log", wrapper=wrapper)
+    # Otherwise so few rows would get no graph.
+    env = {"HOLDFAST_COORDINATOR__INDEX_ROWS_MIN": "1024"}
+    server = Server(work / "data", work / "log", env=env, wrapper=wrapper)
     server.binary = binary
     server.start(timeout=600)
     try:

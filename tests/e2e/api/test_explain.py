@@ -81,20 +81,6 @@ def own_server(start_server):
 
 
 @pytest.mark.process
-def test_a_walk_is_enough_for_the_codes_of_later_scans_to_be_derived(own_server):
-    server, client = own_server
-    vectors = fill(client, "wide", "HNSW", dim=256, M=4, efConstruction=8)
-
-    def memory():
-        return server.metric("holdfast_runtime_memory_bytes", kind="sealed")
-
-    before = memory()
-    hits = client.search("wide", [vectors[0]], limit=1, search_params={"params": {"ef": 8, "explain": True}})
-    assert [work["method"] for work in hits[0][0]["entity"]["$explain"]] == ["graph"]
-    wait_until("the 1-bit codes take memory", lambda: memory() - before >= 6_000 * (256 // 8 + 16))
-
-
-@pytest.mark.process
 def test_filters_on_dynamic_keys_choose_their_methods_and_keep_their_hits(own_server):
     _, client = own_server
     name = "pages"

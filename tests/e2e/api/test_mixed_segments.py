@@ -118,8 +118,8 @@ def test_partitions_are_mixed_once_isolation_ends_and_divided_as_they_grow(start
         check(client, "old", tenants)
 
         # Too few rows for an early flush of a segment for each partition.
-        create(client, "fresh", 64, dim=64)
-        write(client, "fresh", range(5_000), dim=64)
+        create(client, "fresh", 64, dim=60)
+        write(client, "fresh", range(5_000), dim=60)
         wait_until("the rows are flushed by themselves", lambda: flushed(client, "fresh") == [5_000])
         client.drop_collection("fresh")
 

@@ -3,6 +3,7 @@
 import bulk
 import numpy as np
 import pytest
+from indexes import wait_for_indexes
 from pymilvus import DataType, MilvusClient
 from server import wait_until
 
@@ -78,10 +79,11 @@ def test_a_small_index_does_not_wait_for_a_large_one(start_server):
 
 def test_new_rows_get_their_index_without_a_flush(start_server):
     client = MilvusClient(start_server().uri)
-    create(client, "few", dim=512)
-    bulk.insert(client, "few", 0, vectors(1, 4_900, 512))
-    create(client, ef_construction=1, dim=512)
-    bulk.insert(client, "c", 0, vectors(2, 5_000, 512))
+    create(client, "few", dim=128)
+    bulk.insert(client, "few", 0, vectors(1, 19_900, 128))
+    create(client, ef_construction=1, dim=128)
+    bulk.insert(client, "c", 0, vectors(2, 20_000, 128))
     wait_until("the rows are flushed", lambda: client.list_persistent_segments("c"), 120)
-    assert indexed_rows(client) == 5_000
+    assert indexed_rows(client) == 20_000
+    wait_for_indexes(client, "c")
     assert client.list_persistent_segments("few") == []

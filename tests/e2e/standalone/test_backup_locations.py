@@ -28,8 +28,8 @@ def test_a_backup_goes_on_after_the_server_was_killed_and_copies_nothing_twice(s
     operator = Operator(start_server(), tmp_path / "backups")
     with closing(MilvusClient(operator.server.uri)) as client:
         for name in ("a", "b", "c", "d"):
-            client.create_collection(name, dimension=64)
-            client.insert(name, [{"id": n, "vector": [n / 64, ord(name)] * 32} for n in range(1500)])
+            client.create_collection(name, dimension=60)
+            client.insert(name, [{"id": n, "vector": [n / 64, ord(name)] * 30} for n in range(1500)])
             client.flush(name)
             wait_for_indexes(client, name)
         before = fingerprint(client, "d")

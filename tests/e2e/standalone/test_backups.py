@@ -122,12 +122,12 @@ def test_a_damaged_backup_is_named_and_changes_nothing(operator):
 
 def test_only_what_is_new_is_copied(operator):
     with closing(MilvusClient(operator.server.uri)) as client:
-        client.create_collection("books", dimension=64)
-        client.insert("books", [{"id": n, "vector": [n / 64] * 64} for n in range(3000)])
+        client.create_collection("books", dimension=60)
+        client.insert("books", [{"id": n, "vector": [n / 64] * 60} for n in range(3000)])
         client.flush("books")
         wait_for_indexes(client, "books")
         first = operator.create("first")
-        client.insert("books", [{"id": 3000, "vector": [1.0] * 64}])
+        client.insert("books", [{"id": 3000, "vector": [1.0] * 60}])
         second = operator.create("second")
     assert second["bytes_copied"] < first["bytes_copied"] / 10
     operator.run("backup", "delete", "first", "--from", str(operator.folder))

@@ -15,7 +15,6 @@ use crate::{
     aligned::Aligned,
     kernel::{
         gather::{CHUNK_BITS, Chunk, gather},
-        lookup::ROWS,
         prefetch_line,
     },
     search::{Cancel, Cancelled, SpareMemory, SparePriority},

@@ -311,12 +311,13 @@ fn a_flush_stores_no_delete_from_after_its_end() {
 }
 
 #[test]
-fn rows_that_are_searched_often_get_codes_and_the_same_hits() {
+fn rows_that_are_often_searched_exactly_get_codes_and_the_same_hits() {
     let vectors = vector(120, "v", DataType::FLOAT_VECTOR, 128);
     let schema = schema_of(vec![field(ID.0, "id", DataType::Int64), vectors.clone()]);
     let segment = growing(&schema, 1);
     put(&segment, &(0..1_000).collect::<Vec<_>>(), 10);
-    let spec = search_spec(&vectors, Metric::L2, 10);
+    let mut spec = search_spec(&vectors, Metric::L2, 10);
+    spec.params.exact = true;
     let bytes = segment.bytes();
     let search = || segment.search_explained(&spec, &Cancel::new()).unwrap();
     let (exact, work) = search();

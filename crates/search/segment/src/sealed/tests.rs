@@ -28,6 +28,7 @@ mod planned;
 mod prefilters;
 mod pruning;
 mod ranged;
+mod sign_codes;
 
 fn dense() -> Arc<CollectionSchema> {
     schema_of(vec![

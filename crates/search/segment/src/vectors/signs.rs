@@ -13,6 +13,8 @@ use crate::{SearchSpec, SegmentError};
 
 /// A scan that lacks codes compares all rows, and derives codes for about as long again.
 pub(crate) const UNDERIVED_COST: usize = 2;
+/// A search is exact if it has at most this many rows for each slot of its `ef`, as in a graph.
+const ROWS_PER_EXACT_EF: usize = 4;
 /// Vector elements that are compared in a nanosecond, if they are in the processor's cache.
 const ELEMENTS_PER_NANOSECOND: usize = 4;
 
@@ -103,6 +105,10 @@ impl VectorColumn {
         self.signs.is_some()
             && matches!(spec.metric, Metric::L2 | Metric::Ip | Metric::Cosine)
             && !spec.params.exact
+            && spec
+                .params
+                .ef
+                .is_none_or(|ef| ef < passing.div_ceil(ROWS_PER_EXACT_EF))
             && !is_page
             && self.scan_shape(passing, k).uses_signs()
     }

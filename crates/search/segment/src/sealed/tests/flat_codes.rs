@@ -16,7 +16,8 @@ fn segment_and_search(metric: Metric) -> (Arc<SealedSegment>, SearchSpec) {
         nullable: true,
         ..vector(120, "v", DataType::FLOAT_VECTOR, 64)
     };
-    let spec = search_spec(&vectors, metric, 10);
+    let mut spec = search_spec(&vectors, metric, 10);
+    spec.params.exact = true;
     let schema = schema_of(vec![field(ID.0, "id", DataType::Int64), vectors]);
     let segment = sealed(&schema, &descending(ROWS), 5);
     segment.delete(&PkList::Int((0..ROWS).step_by(7).collect()), Timestamp(50));
