@@ -1,11 +1,11 @@
-//! Chooses between a walk and a scan, and says what each costs (docs/internals/graph-index.md).
+//! Chooses between a walk and a scan, and says what each costs (docs/internals/search-methods.md).
 //!
 //! The choice depends only on a [`SearchShape`], never on what is cached, so it is the same on every
 //! replica. Costs are nanoseconds on a Xeon of 2 GHz. `benches/methods` checks them.
 
 use crate::{
     search::SearchMethod,
-    sign_scan::{CENTRE_SAMPLE, GATHER_COST, SIGN_DIMS, bits_for},
+    sign_scan::{CENTRE_SAMPLE, SIGN_DIMS, bits_for},
 };
 
 /// A search among fewer rows than this compares their vectors.
@@ -23,28 +23,31 @@ const HITS_RANKED_WELL: usize = 10;
 const SCREENED_WIDTH_MIN: usize = 96;
 
 /// Comparing a vector, among others that are read in order.
-const VECTOR: Price = Price(10.0, 0.5);
+const VECTOR: Price = Price(20.0, 0.53);
 /// Comparing a vector that is far from the one before.
-const SCATTERED_VECTOR: Price = Price(60.0, 0.8);
+const SCATTERED_VECTOR: Price = Price(60.0, 0.6);
 /// Comparing an 8-bit code, among others that are read in order.
-const CODE: Price = Price(8.0, 0.1);
+const CODE: Price = Price(6.0, 0.08);
 /// Comparing an 8-bit code that is far from the one before.
-const SCATTERED_CODE: Price = Price(15.0, 0.15);
+const SCATTERED_CODE: Price = Price(10.0, 0.1);
 /// Estimating a row from its 1-bit code in a stored block.
-const SIGNS: Price = Price(1.6, 0.0125);
+const SIGNS: Price = Price(1.6, 0.012);
 /// Preparing a query for 8-bit codes.
 const CODE_QUERY: Price = Price(2_000.0, 2.0);
 /// Preparing a query for 1-bit codes.
-const SIGN_QUERY: Price = Price(0.0, 12.0);
+const SIGN_QUERY: Price = Price(2_000.0, 4.0);
 /// One slot in the beam of each kind of walk.
-const RANKED_SLOT: Price = Price(400.0, 1.5);
-const SCREENED_SLOT: Price = Price(400.0, 1.5);
-const CODE_SLOT: Price = Price(400.0, 3.0);
-const VECTOR_SLOT: Price = Price(800.0, 12.0);
+const RANKED_SLOT: Price = Price(600.0, 0.9);
+const SCREENED_SLOT: Price = Price(500.0, 0.9);
+const CODE_SLOT: Price = Price(450.0, 1.3);
+const VECTOR_SLOT: Price = Price(800.0, 8.0);
 /// The way from the entry of a graph to the query costs as much as this many slots.
 const APPROACH_SLOTS: f64 = 12.0;
+/// With a filter, a 1-bit code costs this many times as much: between reading it from the blocks that
+/// a repeated filter gets, and gathering it.
+const FILTERED_SIGNS: f64 = 1.5;
 /// About how many rows 1-bit codes do not rule out, for each hit.
-const KEPT_PER_HIT: f64 = 12.0;
+const KEPT_PER_HIT: f64 = 10.0;
 /// About how many more vectors than hits are compared after a search by codes.
 const RESCORED_EXTRA: usize = 8;
 
@@ -136,7 +139,7 @@ impl ScanShape {
     /// depend on the rows that are not allowed, whose number in a growing segment changes with time.
     #[must_use]
     pub fn uses_signs(&self) -> bool {
-        self.among(GATHER_COST * self.passing).choose().method == SearchMethod::SignScan
+        self.among(2 * self.passing).choose().method == SearchMethod::SignScan
     }
 
     /// The time of the scan by derived 1-bit codes in a column of `rows` rows, in nanoseconds.
@@ -276,7 +279,7 @@ impl SearchShape {
             }
             SearchMethod::CodeScan => passing * per_row(CODE, SCATTERED_CODE),
             SearchMethod::SignScan => {
-                let read = (GATHER_COST as f64 * passing).min(self.rows as f64);
+                let read = (FILTERED_SIGNS * passing).min(self.rows as f64);
                 let kept = (KEPT_PER_HIT * self.limit as f64).min(passing);
                 let compared = match self.codes {
                     GraphCodes::NoGraph => SCATTERED_VECTOR,
@@ -322,7 +325,7 @@ impl SearchShape {
             width as f64
         } else if walk == SearchMethod::RankedWalk {
             let (passing, detour) = self.ranked_pool(width);
-            (passing as f64 + detour as f64 / self.share()) / 1.5
+            passing as f64 + detour as f64 / self.share()
         } else {
             self.settled(width) as f64 / self.share()
         }
@@ -359,5 +362,65 @@ impl SearchShape {
 
     fn of(&self, price: Price) -> f64 {
         price.at(self.dim)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{SearchMethod::*, *};
+
+    fn shape(rows: usize, dim: usize, width: BeamWidth) -> SearchShape {
+        SearchShape {
+            rows,
+            passing: None,
+            limit: 10,
+            dim,
+            codes: GraphCodes::Blocks,
+            width,
+            forced: None,
+        }
+    }
+
+    #[test]
+    fn a_narrower_filter_leads_from_a_walk_to_scans_and_costs_no_more_than_a_scan_of_all_rows() {
+        let all = shape(100_000, 768, BeamWidth::Fixed(64));
+        let choices = [100_000, 5_000, 200, 127].map(|passing| {
+            let passing = Some(passing);
+            SearchShape { passing, ..all }.choose()
+        });
+        let methods = choices.map(|it| it.method);
+        assert_eq!(methods, [RankedWalk, SignScan, CodeScan, ExactScan]);
+        assert!(choices.iter().all(|it| it.nanos < all.scan().nanos));
+    }
+
+    #[test]
+    fn a_walk_gives_up_at_the_width_from_which_a_search_begins_with_a_scan() {
+        for (rows, dim) in [(20_000, 32), (50_000, 128), (300_000, 1_536)] {
+            let at = |width| shape(rows, dim, BeamWidth::Expected(width));
+            let widest = at(10).width_max(RankedWalk);
+            assert_eq!(at(widest - 1).choose().method, RankedWalk);
+            assert!(!at(widest + 1).choose().method.is_walk());
+        }
+    }
+
+    #[test]
+    fn the_dimension_moves_the_point_from_which_a_scan_is_cheaper() {
+        let method = |dim| shape(50_000, dim, BeamWidth::Expected(400)).choose().method;
+        assert_eq!([128, 1_536].map(method), [SignScan, RankedWalk]);
+    }
+
+    #[test]
+    fn a_search_that_is_promised_to_be_exact_is_so_whatever_it_costs() {
+        let wide = shape(100_000, 768, BeamWidth::Fixed(25_000));
+        let greedy = SearchShape {
+            limit: 50_000,
+            width: BeamWidth::Expected(usize::MAX),
+            ..wide
+        };
+        for forced in [None, Some(Forced::Walk), Some(Forced::Method(SignScan))] {
+            for shape in [wide, greedy] {
+                assert_eq!(SearchShape { forced, ..shape }.choose().method, ExactScan);
+            }
+        }
     }
 }

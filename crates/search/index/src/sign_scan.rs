@@ -30,12 +30,11 @@ use std::{
 
 use holdfast_types::VectorType;
 
+pub use self::{codes::SignCodes, encoder::SignEncoder};
 pub(crate) use self::{
-    blocks::GATHER_COST,
     encoder::{CENTRE_SAMPLE, bits_for, deviations},
     survivors::{Comparer, Wanted, survivors},
 };
-pub use self::{codes::SignCodes, encoder::SignEncoder};
 use crate::{
     allow::AllowedRows,
     estimates::exact_distances,

@@ -12,8 +12,9 @@ use crate::Readable;
 
 /// Divides segments into waves, of which none is empty.
 ///
-/// Scans come after all indexes, because they gain the most from a bound. Each wave delays the answer
-/// on a node with idle cores, so there are at most three.
+/// The larger half of the graphs comes first, then the other half. Segments without an index come last,
+/// because a scan gains the most from a bound. More waves would save little work, and each delays the
+/// answer on a node with idle cores.
 pub(crate) fn of<S: Readable>(mut segments: Vec<Arc<S>>, spec: &SearchSpec) -> Vec<Vec<Arc<S>>> {
     if segments.len() < 2 || !spec.shares_bounds() {
         return vec![segments];
@@ -24,11 +25,13 @@ pub(crate) fn of<S: Readable>(mut segments: Vec<Arc<S>>, spec: &SearchSpec) -> V
         let size = segment.sealed().map(|it| (Reverse(it.len()), it.id()));
         (use_of(segment), size)
     });
+    let indexed = segments.partition_point(|it| use_of(it) != BoundUse::Scan);
+    let first = indexed.div_ceil(2).max(1);
     let mut waves = vec![Vec::new(); 3];
     for (at, segment) in segments.into_iter().enumerate() {
         let wave = match use_of(&segment) {
             BoundUse::None => 0,
-            _ if at == 0 => 0,
+            _ if at < first => 0,
             BoundUse::Graph => 1,
             BoundUse::Scan => 2,
         };
@@ -72,6 +75,27 @@ impl WaveBounds {
         if *missing == 0 {
             self.missing.pop();
             self.current = Arc::new(self.next.clone());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::best_hits::tests::{hit, spec};
+
+    #[test]
+    fn a_wave_sees_only_the_waves_before_it_in_whatever_order_they_finished() {
+        let found = [[1.0, 8.0], [3.0, 9.0], [2.0, 4.0], [0.5, 0.6]];
+        for order in [[0, 1, 2, 3], [1, 0, 2, 3]] {
+            let mut bounds = WaveBounds::new(&spec(1, 2), &[vec![(); 2], vec![()], vec![()]]);
+            let seen = order.map(|segment| {
+                let before = bounds.current().of(0);
+                let hits = found[segment].map(|distance| hit(1, distance));
+                bounds.add(|it| it.add_hits(&[hits.to_vec()]));
+                before
+            });
+            assert_eq!(seen, [f32::INFINITY, f32::INFINITY, 3.0, 2.0]);
         }
     }
 }

@@ -7,7 +7,7 @@ use std::{
 
 use super::{
     blind_spots::{BlindSpots, LINKS_KEPT},
-    block_walk::{EstimateQuery, NearestPool, PassingPool, walk_blocks, width_for},
+    block_walk::{EstimateQuery, NearestPool, PassingPool, walk_blocks},
     blocks::Blocks,
     distances::{CodeDistances, ExactDistances},
     index::HnswIndex,
@@ -148,12 +148,14 @@ impl Search<'_> {
         let mut extra = 0;
         let mut method = shape.choose().method;
         while method.is_walk() {
-            let found = match self.target {
-                Some(target) => self.walk_to_target(target, &shape, method, extra, query, distance),
-                None => self.walk(&shape, method, extra, query, distance),
+            let found = if let Some(target) = self.target {
+                self.walk_to_target(target, &shape, method, extra, query, distance)?
+            } else {
+                // A walk with too few nodes did not reach all of the graph.
+                let found = self.walk(&shape, method, extra, query, distance)?;
+                found.filter(|it| it.len() >= self.k.min(shape.passing()))
             };
-            // A walk with too few nodes did not reach all of the graph.
-            let Some(found) = found?.filter(|it| it.len() >= self.k.min(shape.passing())) else {
+            let Some(found) = found else {
                 return Ok(None);
             };
             if self.only_beam {
@@ -267,7 +269,7 @@ impl Search<'_> {
         // A filter may pass far fewer rows near this query than elsewhere.
         let expected = shape.slots(SearchMethod::RankedWalk) as usize;
         let scan = shape.width_max(SearchMethod::RankedWalk);
-        let budget = EXPANSIONS_MIN + width_for((scan / 2).max(expected + expected / 2));
+        let budget = EXPANSIONS_MIN + (scan / 2).max(expected + expected / 2);
         walk_blocks(blocks, start, pool, budget, query, distance, self.cancel)
     }
 

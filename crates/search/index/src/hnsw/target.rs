@@ -19,6 +19,11 @@ use crate::{
 /// Minimum beam width in a range with a lower bound. Such a search may be a page of an iterator,
 /// and no later page returns the rows that it misses.
 const RANGE_WIDTH_MIN: usize = 64;
+/// The least share of its effort that a walk spends, however far its beam is beyond the bound. A beam
+/// is also far if the walk has not arrived at the query yet.
+const FAR_EFFORT: f32 = 0.25;
+/// How fast the logarithm of the effort falls with the gap between the bound and the beam.
+const EFFORT_PER_GAP: f32 = 2.0;
 
 /// How far a search in a graph goes.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -67,8 +72,8 @@ impl HnswIndex {
 }
 
 impl Search<'_> {
-    /// The nearest allowed nodes, at least `extra` more than the hits. `None` if the walk has become
-    /// so long that a scan is cheaper.
+    /// The nearest allowed nodes: at least `extra` more than the hits, or all within the search's bound.
+    /// `None` if the walk has become so long that a scan is cheaper.
     pub(super) fn walk_to_target<D: NodeDistance>(
         &self,
         target: RecallTarget,
@@ -83,8 +88,17 @@ impl Search<'_> {
         let wanted = self.k + extra;
         let limit = target.limit.clamp(1, self.k);
         let is_filtered = matches!(self.allow, AllowedRows::Bits(_));
+        let is_bounded = self.bound < f32::INFINITY;
+        let with_share = |share: f32| RecallTarget {
+            effort: target.effort * share,
+            ..target
+        };
         let last = step_of(shape.width_max(method));
-        let (mut step, _) = index.steps(target, wanted, shape.passing());
+        let (mut step, _) = if is_bounded {
+            index.steps(with_share(FAR_EFFORT), limit, shape.passing())
+        } else {
+            index.steps(target, wanted, shape.passing())
+        };
         let mut walk = Widening::new(index, query, distance, method);
         let mut judge = Judge::new(index, query);
         let mut hits = Vec::new();
@@ -96,18 +110,25 @@ impl Search<'_> {
                     .copied()
                     .filter(|c| !is_filtered || self.allows(c.node)),
             );
-            let next = if hits.len() < wanted {
-                Next::Widen(step_of(beam.len() * wanted / (hits.len() + 1)).max(step + 1))
+            // A filter may pass far fewer rows near this query than elsewhere. So the rule depends on
+            // how many nodes come before the last hit, or before the bound.
+            let last_hit = hits.get(limit - 1).filter(|_| hits.len() >= wanted);
+            let is_end = |c: &Candidate| Some(c) == last_hit || c.distance > self.bound;
+            let next = if let Some(end) = beam.iter().position(is_end) {
+                let rule = rules.rule(with_share(effort_share(beam, self.bound)), end + 1);
+                if is_bounded && step < rule.first_step() {
+                    Next::Widen(rule.first_step())
+                } else {
+                    judge.look_at(beam);
+                    let evidence = if Some(&beam[end]) == last_hit {
+                        judge.evidence(&hits, limit)
+                    } else {
+                        judge.evidence(beam, end + 1)
+                    };
+                    rules.next(&rule, evidence, step, last)
+                }
             } else {
-                // A filter may pass far fewer rows near this query than elsewhere.
-                let depth = beam
-                    .iter()
-                    .take_while(|c| c.node != hits[limit - 1].node)
-                    .count()
-                    + 1;
-                judge.look_at(beam);
-                let rule = rules.rule(target, depth);
-                rules.next(&rule, judge.evidence(&hits, limit), step, last)
+                Next::Widen(step_of(beam.len() * wanted / (hits.len() + 1)).max(step + 1))
             };
             match next {
                 Next::Widen(next) if next <= last => step = next,
@@ -125,3 +146,18 @@ impl Search<'_> {
         Ok(found)
     }
 }
+
+/// The share of its effort that a walk with this beam needs. It is below one if even the nearest node
+/// is beyond `bound`, and falls as that gap grows beside the distances between the nearest nodes.
+fn effort_share(beam: &[Candidate], bound: f32) -> f32 {
+    match beam {
+        [first, ..] if first.distance > bound && beam.len() >= JUDGED => {
+            let gap = (first.distance - bound) / (beam[JUDGED - 1].distance - first.distance);
+            (-EFFORT_PER_GAP * gap).exp().max(FAR_EFFORT)
+        }
+        _ => 1.0,
+    }
+}
+
+#[cfg(test)]
+mod tests;
