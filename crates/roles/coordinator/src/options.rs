@@ -3,7 +3,7 @@
 use std::{num::NonZeroU32, time::Duration};
 
 use holdfast_runtime::Reloadable;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de::Error};
 
 /// Settings of the coordinator.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -59,6 +59,7 @@ pub struct Options {
     pub iterator_age_max: Duration,
     /// Segments with fewer rows get no index, because a scan is as fast. If it is not set, it is
     /// 1,024, and 20,000 for most graphs over 64 to 4,096 dimensions.
+    #[serde(deserialize_with = "count", skip_serializing_if = "Option::is_none")]
     pub index_rows_min: Option<u64>,
     /// Number of replicas with which a collection is loaded if neither the call nor a property says.
     pub default_replicas: NonZeroU32,
@@ -82,6 +83,23 @@ pub struct Options {
     /// from its cache.
     #[serde(with = "humantime_serde")]
     pub gc_interval: Duration,
+}
+
+/// Reads a number, also from text. An environment variable stays text if its key has no default.
+fn count<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "it takes a whole number")]
+    enum Given {
+        Number(u64),
+        Text(String),
+    }
+    match Given::deserialize(deserializer)? {
+        Given::Number(count) => Ok(Some(count)),
+        Given::Text(text) => text
+            .parse()
+            .map(Some)
+            .map_err(|_| D::Error::custom("it takes a whole number")),
+    }
 }
 
 /// The default of [`Options::index_rows_min`] for indexes that scans do not replace.
@@ -192,6 +210,17 @@ mod tests {
         assert!(text.contains(r#""dead_rows_retention":"10m""#), "{text}");
         assert_eq!(serde_json::from_str::<Options>(&text).unwrap(), options);
         assert!(serde_json::from_str::<Options>(r#"{"segment_byte": 1}"#).is_err());
+    }
+
+    #[test]
+    fn the_rows_for_an_index_may_be_text() {
+        let read = |value| {
+            let json = serde_json::json!({ "index_rows_min": value });
+            serde_json::from_value::<Options>(json).map(|it| it.index_rows_min)
+        };
+        assert_eq!(read(serde_json::json!(8)).unwrap(), Some(8));
+        assert_eq!(read(serde_json::json!("8")).unwrap(), Some(8));
+        assert!(read(serde_json::json!("many")).is_err());
     }
 
     #[test]
