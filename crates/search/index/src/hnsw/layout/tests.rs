@@ -66,6 +66,7 @@ fn search(
     allow: AllowedRows<'_>,
     within: &DistanceRange,
 ) -> Vec<Neighbor> {
+    let index = crate::hnsw::tests::walking_if_plain(index, allow, within);
     let hits = index.search(data, query, 10, ef, allow, within, &Cancel::new());
     hits.unwrap()
 }
