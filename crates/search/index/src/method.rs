@@ -19,8 +19,8 @@ pub(crate) const WIDTH_MAX: usize = 8_192;
 const RANKED_LIMIT_MAX: usize = 40;
 /// For each hit beyond this number, a ranked walk with a fixed beam needs two slots.
 const HITS_RANKED_WELL: usize = 10;
-/// From this fixed beam width on, a screened walk is faster than a ranked one of the same recall.
-const SCREENED_WIDTH_MIN: usize = 96;
+/// From this fixed beam width on, the other walks are faster than a ranked one of the same recall.
+const RANKED_WIDTH_END: usize = 96;
 
 /// Comparing a vector, among others that are read in order.
 const VECTOR: Price = Price(20.0, 0.53);
@@ -36,6 +36,8 @@ const SIGNS: Price = Price(1.6, 0.012);
 const CODE_QUERY: Price = Price(2_000.0, 2.0);
 /// Preparing a query for 1-bit codes.
 const SIGN_QUERY: Price = Price(2_000.0, 4.0);
+/// Choosing and comparing the first rows of a scan of 1-bit codes.
+const SIGN_SCAN: Price = Price(10_000.0, 10.0);
 /// One slot in the beam of each kind of walk.
 const RANKED_SLOT: Price = Price(600.0, 0.9);
 const SCREENED_SLOT: Price = Price(500.0, 0.9);
@@ -46,8 +48,15 @@ const APPROACH_SLOTS: f64 = 12.0;
 /// With a filter, a 1-bit code costs this many times as much: between reading it from the blocks that
 /// a repeated filter gets, and gathering it.
 const FILTERED_SIGNS: f64 = 1.5;
-/// About how many rows 1-bit codes do not rule out, for each hit.
-const KEPT_PER_HIT: f64 = 10.0;
+/// For each hit, 1-bit codes leave about this share of the square root of the scanned rows.
+const KEPT_PER_HIT: f64 = 0.25;
+/// A scan of 1-bit codes takes this many times as long without a recall target, because its wider
+/// allowance leaves more rows.
+const WIDE_ALLOWANCE: f64 = 1.5;
+/// A slot costs this many times as much in a walk that is widened in steps, and judged after each.
+const WIDENING: f64 = 1.25;
+/// A slot costs this many times as much in a walk over links that keeps passing nodes apart.
+const FILTERING: f64 = 1.3;
 /// About how many more vectors than hits are compared after a search by codes.
 const RESCORED_EXTRA: usize = 8;
 
@@ -155,7 +164,7 @@ impl ScanShape {
             limit: self.k,
             dim: self.dim,
             codes: GraphCodes::NoGraph,
-            width: BeamWidth::Fixed(0),
+            width: BeamWidth::Expected(0),
             forced: None,
         }
     }
@@ -217,10 +226,10 @@ impl SearchShape {
                 // The more hits, the closer together the last of them are, and the more of them are
                 // estimated too far.
                 let can_rank = width.saturating_add(HITS_RANKED_WELL) / 2 >= self.limit;
-                if self.passing.is_none() && (!can_rank || width >= SCREENED_WIDTH_MIN) {
-                    SearchMethod::ScreenedWalk
-                } else if can_rank {
+                if can_rank && width < RANKED_WIDTH_END {
                     SearchMethod::RankedWalk
+                } else if self.passing.is_none() {
+                    SearchMethod::ScreenedWalk
                 } else {
                     SearchMethod::CodeWalk
                 }
@@ -280,12 +289,18 @@ impl SearchShape {
             SearchMethod::CodeScan => passing * per_row(CODE, SCATTERED_CODE),
             SearchMethod::SignScan => {
                 let read = (FILTERED_SIGNS * passing).min(self.rows as f64);
-                let kept = (KEPT_PER_HIT * self.limit as f64).min(passing);
+                let kept = (KEPT_PER_HIT * self.limit as f64 * passing.sqrt()).min(passing);
+                let allowance = match self.width {
+                    BeamWidth::Fixed(_) => WIDE_ALLOWANCE,
+                    BeamWidth::Expected(_) => 1.0,
+                };
                 let compared = match self.codes {
                     GraphCodes::NoGraph => SCATTERED_VECTOR,
                     _ => SCATTERED_CODE,
                 };
-                read * SIGNS.at(bits_for(self.dim)) + kept * self.of(compared)
+                self.of(SIGN_SCAN)
+                    + allowance * read * SIGNS.at(bits_for(self.dim))
+                    + kept * self.of(compared)
             }
             walk => (APPROACH_SLOTS + self.slots(walk)) * self.slot(walk),
         };
@@ -310,12 +325,17 @@ impl SearchShape {
     }
 
     fn slot(&self, walk: SearchMethod) -> f64 {
-        self.of(match walk {
-            SearchMethod::RankedWalk => RANKED_SLOT,
-            SearchMethod::ScreenedWalk => SCREENED_SLOT,
-            SearchMethod::VectorWalk => VECTOR_SLOT,
-            _ => CODE_SLOT,
-        })
+        let widening = match self.width {
+            BeamWidth::Fixed(_) => 1.0,
+            BeamWidth::Expected(_) => WIDENING,
+        };
+        widening
+            * self.of(match walk {
+                SearchMethod::RankedWalk => RANKED_SLOT,
+                SearchMethod::ScreenedWalk => SCREENED_SLOT,
+                SearchMethod::VectorWalk => VECTOR_SLOT,
+                _ => CODE_SLOT,
+            })
     }
 
     /// The beam width of a walk without a filter that costs as much as this one.
@@ -327,7 +347,7 @@ impl SearchShape {
             let (passing, detour) = self.ranked_pool(width);
             passing as f64 + detour as f64 / self.share()
         } else {
-            self.settled(width) as f64 / self.share()
+            FILTERING * self.settled(width) as f64 / self.share()
         }
     }
 
@@ -405,7 +425,7 @@ mod tests {
 
     #[test]
     fn the_dimension_moves_the_point_from_which_a_scan_is_cheaper() {
-        let method = |dim| shape(50_000, dim, BeamWidth::Expected(400)).choose().method;
+        let method = |dim| shape(50_000, dim, BeamWidth::Expected(330)).choose().method;
         assert_eq!([128, 1_536].map(method), [SignScan, RankedWalk]);
     }
 

@@ -182,10 +182,7 @@ mod tests {
     use rand::{Rng, SeedableRng, rngs::StdRng};
 
     use super::{
-        super::{
-            distances::CodeDistances,
-            widening::{BlockUse, Widening},
-        },
+        super::{distances::CodeDistances, widening::Widening},
         *,
     };
     use crate::{HnswIndex, HnswParams, VectorData, build_hnsw, lay_out_fast};
@@ -246,7 +243,7 @@ mod tests {
             let queries = random(40, size);
             for widths in [&[WIDTH][..], &[1, 10, 30, WIDTH]] {
                 let links = walk(&index, &queries, None, widths);
-                let screened = walk(&index, &queries, Some(BlockUse::Screening), widths);
+                let screened = walk(&index, &queries, crate::SearchMethod::ScreenedWalk, widths);
                 assert!(
                     screened.0 > links.0 - 0.005 && 2 * screened.1 < links.1,
                     "{metric}, {widths:?}: {screened:?} beside {links:?}"
