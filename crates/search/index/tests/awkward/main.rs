@@ -1,16 +1,18 @@
 //! Recall on awkward distributions, for all metrics and both layouts: never more than 0.02 below that of
 //! `hnsw_rs` at the same `ef`, and complete with a large one. The IVF index is nearly complete with
-//! its defaults, and complete with all lists. [`builder`] tests the graph builder on clustered rows.
+//! its defaults, and complete with all lists. A scan without an index reaches its target.
+//! [`builder`] tests the graph builder on clustered rows.
 
 mod builder;
 mod distributions;
 mod reference;
 
-use std::ops::Bound;
+use std::{ops::Bound, sync::Arc};
 
 use holdfast_index::{
     AllowedRows, BuildProgress, Cancel, DistanceRange, HnswIndex, HnswParams, IvfIndex, IvfParams,
-    IvfSearch, Neighbor, QueryVector, VectorData, build_hnsw, build_ivf, flat_search, lay_out_fast,
+    IvfSearch, Neighbor, QueryVector, ScannedColumn, SignCodes, SignEncoder, SignScan, VectorData,
+    build_hnsw, build_ivf, flat_search, lay_out_fast,
 };
 use holdfast_types::Metric;
 
@@ -184,6 +186,44 @@ fn by_inner_product() {
 #[test]
 fn by_cosine() {
     check(&[Metric::Cosine], &SMALL);
+}
+
+#[test]
+fn scans_without_an_index_reach_their_target() {
+    const TARGET: f32 = 0.98;
+    let (dim, k) = (64, 10);
+    let mut failures = Vec::new();
+    for (name, distribution) in distributions::ALL {
+        let set = distribution(&mut Source::new(SMALL.seed, dim), SMALL.rows);
+        let values = set.rows.concat();
+        let data = VectorData::F32 { dim, data: &values };
+        for metric in [Metric::L2, Metric::Ip, Metric::Cosine] {
+            let column = ScannedColumn {
+                data,
+                codes: &SignCodes::default(),
+                allow: AllowedRows::All,
+                first: 0,
+            };
+            let scan = SignScan {
+                columns: &[column],
+                encoder: &Arc::new(SignEncoder::of_first_rows(&[data], metric)),
+                k,
+                recall: Some(TARGET),
+                within: &DistanceRange::ALL,
+                bound: f32::INFINITY,
+                read_ahead: &|_| {},
+                cancel: &Cancel::new(),
+            };
+            let ours = recall(&set, &exact_hits(&set, &data, metric, k), k, |query| {
+                let hits = scan.run(&QueryVector::F32(query.to_vec()));
+                hits.expect("no cancel").iter().map(|hit| hit.row).collect()
+            });
+            if ours < f64::from(TARGET) {
+                failures.push(format!("{name} by {metric}: {ours:.3}"));
+            }
+        }
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
 #[test]
