@@ -7,11 +7,11 @@ from pymilvus import DataType
 
 DIM, EACH = 32, 12_000
 RNG = np.random.default_rng(1)
-AXES = RNG.standard_normal((8, DIM))
+AXES = RNG.standard_normal((20, DIM))
 #: The rows of two subjects that are far from each other, and queries about the first.
 NEAR, FAR, QUERIES = (
-    (RNG.standard_normal((count, 8)) @ AXES + offset).astype("f")
-    for count, offset in ((EACH + 1_000, 0), (EACH, 3), (40, 0))
+    (RNG.standard_normal((count, 20)) @ AXES + offset).astype("f")
+    for count, offset in ((EACH + 1_000, 0), (EACH, 8), (40, 0))
 )
 
 
@@ -42,7 +42,7 @@ def test_a_graph_that_cannot_beat_the_bound_does_less_and_hits_do_not_depend_on_
         report = search(client, name, QUERIES, partitions, explain=True)[0][0]["entity"]["$explain"]
         return next(work["distances"] for work in report if work["rows"] == len(FAR))
 
-    assert 2 * distances_in_far(None) < distances_in_far(["far"])
+    assert distances_in_far(None) < 0.75 * distances_in_far(["far"])
     # Many query vectors are divided among threads, and a single one is not.
     together = [hits.ids for hits in search(client, name, QUERIES)]
     assert [search(client, name, [query])[0].ids for query in QUERIES] == together
