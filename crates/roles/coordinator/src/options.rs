@@ -3,7 +3,7 @@
 use std::{num::NonZeroU32, time::Duration};
 
 use holdfast_runtime::Reloadable;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de::Error};
 
 /// Settings of the coordinator.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -57,8 +57,10 @@ pub struct Options {
     /// `coordinator.dead_rows_retention` counts.
     #[serde(with = "humantime_serde")]
     pub iterator_age_max: Duration,
-    /// Segments with fewer rows get no index, because comparing all rows is as fast.
-    pub index_rows_min: u64,
+    /// Segments with fewer rows get no index, because a scan is as fast. If it is not set, it is
+    /// 1,024, and 20,000 for most graphs over 64 to 4,096 dimensions.
+    #[serde(deserialize_with = "count", skip_serializing_if = "Option::is_none")]
+    pub index_rows_min: Option<u64>,
     /// Number of replicas with which a collection is loaded if neither the call nor a property says.
     pub default_replicas: NonZeroU32,
     /// The memory for indexes on each query-node, by which `AUTOINDEX` chooses. With 0, as much as the
@@ -83,6 +85,26 @@ pub struct Options {
     pub gc_interval: Duration,
 }
 
+/// Reads a number, also from text. An environment variable stays text if its key has no default.
+fn count<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "it takes a whole number")]
+    enum Given {
+        Number(u64),
+        Text(String),
+    }
+    match Given::deserialize(deserializer)? {
+        Given::Number(count) => Ok(Some(count)),
+        Given::Text(text) => text
+            .parse()
+            .map(Some)
+            .map_err(|_| D::Error::custom("it takes a whole number")),
+    }
+}
+
+/// The default of [`Options::index_rows_min`] for indexes that scans do not replace.
+pub(crate) const INDEX_ROWS_MIN: u64 = 1_024;
+
 impl Default for Options {
     fn default() -> Self {
         Self {
@@ -99,7 +121,7 @@ impl Default for Options {
             open_moments_max: 8,
             iterator_pause_max: Duration::from_secs(600),
             iterator_age_max: Duration::from_secs(6 * 3_600),
-            index_rows_min: 1_024,
+            index_rows_min: None,
             default_replicas: NonZeroU32::MIN,
             index_memory_bytes: 0,
             index_builds_max: Reloadable::from(1),
@@ -115,6 +137,11 @@ impl Options {
     /// The value of `erase_after`, or its default.
     pub(crate) fn usual_erase_after(&self) -> Duration {
         self.erase_after.unwrap_or(Duration::from_secs(24 * 3_600))
+    }
+
+    /// The value of `index_rows_min`, or its default for indexes that scans do not replace.
+    pub(crate) fn usual_index_rows_min(&self) -> u64 {
+        self.index_rows_min.unwrap_or(INDEX_ROWS_MIN)
     }
 
     /// Validates the settings.
@@ -183,6 +210,17 @@ mod tests {
         assert!(text.contains(r#""dead_rows_retention":"10m""#), "{text}");
         assert_eq!(serde_json::from_str::<Options>(&text).unwrap(), options);
         assert!(serde_json::from_str::<Options>(r#"{"segment_byte": 1}"#).is_err());
+    }
+
+    #[test]
+    fn the_rows_for_an_index_may_be_text() {
+        let read = |value| {
+            let json = serde_json::json!({ "index_rows_min": value });
+            serde_json::from_value::<Options>(json).map(|it| it.index_rows_min)
+        };
+        assert_eq!(read(serde_json::json!(8)).unwrap(), Some(8));
+        assert_eq!(read(serde_json::json!("8")).unwrap(), Some(8));
+        assert!(read(serde_json::json!("many")).is_err());
     }
 
     #[test]

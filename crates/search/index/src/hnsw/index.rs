@@ -16,7 +16,6 @@ use super::{
     checks::{check_levels, check_permutation},
     layout::HnswLayout,
     search::Search,
-    sign_codes::SignCodes,
     target::HnswEffort,
     tuning::Tuning,
     walk::{Links, NodeDistance, greedy_search},
@@ -35,8 +34,10 @@ use crate::{
         lookup::{BITS_MAX, BITS_STEP, LookupQuery, ROWS, TAIL},
         with_distance,
     },
+    method::{BeamWidth, Choice, Forced, GraphCodes, SearchShape},
     rotation::{PASSES, rotate},
     search::{Cancel, Cancelled, DistanceRange, Neighbor, SearchMethod, SearchStats},
+    sign_scan::SignCodes,
     vectors::{QueryVector, VectorData},
 };
 
@@ -54,7 +55,8 @@ pub struct HnswIndex {
     order: Section<u32>,
     /// The inverse of `order`: the node of each data row. Built by the first scan that needs it.
     nodes: Arc<OnceLock<Vec<u32>>>,
-    pub(super) signs: Arc<OnceLock<SignCodes>>,
+    /// The 1-bit codes of the indexed column, for scans.
+    pub(super) signs: SignCodes,
     /// The blind spots and search tuning, computed by [`Self::prepare`] or by the first search.
     prepared: Arc<(OnceLock<BlindSpots>, OnceLock<Tuning>)>,
     /// The rules for recall targets, read from the file or computed by [`Self::calibrate`].
@@ -73,6 +75,7 @@ pub struct HnswIndex {
     /// 8-bit codes too.
     neighbours: Option<NeighbourCodes>,
     file_bytes: usize,
+    forced: Option<Forced>,
 }
 
 /// What a search returns.
@@ -81,7 +84,8 @@ enum Wanted<'a> {
     /// Hits with exact distances in this range. The callback is the `read_ahead` of
     /// [`HnswIndex::search_reading_ahead`].
     Hits(&'a DistanceRange, Option<&'a dyn Fn(u32)>),
-    Estimates,
+    /// Candidates, which need not include the rows beyond this bound.
+    Estimates(f32),
     Beam,
 }
 
@@ -296,7 +300,7 @@ impl HnswIndex {
             entry,
             order,
             nodes: Arc::default(),
-            signs: Arc::default(),
+            signs: SignCodes::default(),
             prepared: Arc::default(),
             calibration: Arc::new(Calibration::read(&file)?),
             ef_construction: word(meta::EF_CONSTRUCTION),
@@ -310,7 +314,14 @@ impl HnswIndex {
             codes,
             neighbours,
             file_bytes,
+            forced: None,
         })
+    }
+
+    /// Lets scans use the 1-bit codes that the indexed column has already, or will get.
+    #[must_use]
+    pub fn with_sign_codes(self, signs: SignCodes) -> Self {
+        Self { signs, ..self }
     }
 
     /// The metric that the index was built for.
@@ -460,15 +471,73 @@ impl HnswIndex {
         Ok((found.exact, stats))
     }
 
+    /// The same index, whose searches do not choose their method by its cost. This is for tests and
+    /// benchmarks. Searches that are promised to be exact remain so.
+    #[must_use]
+    pub fn forced(&self, forced: Forced) -> Self {
+        Self {
+            forced: Some(forced),
+            ..self.clone()
+        }
+    }
+
+    /// The method and the cost of a search for `k` hits. `passing` is the number of allowed rows, or
+    /// `None` for [`AllowedRows::All`]. Before [`Self::prepare`], the search may still choose otherwise.
+    #[must_use]
+    pub fn choose(&self, k: usize, effort: HnswEffort, passing: Option<usize>) -> Choice {
+        let effort = match (effort, self.prepared.1.get()) {
+            (HnswEffort::Beam(ef), Some(tuning)) => HnswEffort::Beam(tuning.width(k, ef)),
+            (HnswEffort::Beam(ef), None) => HnswEffort::Beam(ef.max(k)),
+            (target, _) => target,
+        };
+        let shape = self.shape(k, k, effort, passing);
+        let mut choice = shape.choose();
+        if choice.method == SearchMethod::SignScan && !self.signs.are_derived(self.metric) {
+            // Such a scan compares all 8-bit codes, and derives 1-bit codes for as long again.
+            choice.nanos = 2 * shape.by(SearchMethod::CodeScan).nanos;
+        }
+        choice
+    }
+
+    /// The shape of a search for `k` hits. With a recall target, its walk keeps `wanted` allowed rows.
+    pub(super) fn shape(
+        &self,
+        k: usize,
+        wanted: usize,
+        effort: HnswEffort,
+        passing: Option<usize>,
+    ) -> SearchShape {
+        let blocks_serve = self.prepared.1.get().is_none_or(|it| it.blocks_serve);
+        SearchShape {
+            rows: self.len,
+            passing,
+            limit: k,
+            dim: self.dim,
+            forced: self.forced,
+            codes: match (&self.codes, &self.neighbours) {
+                (None, _) => GraphCodes::None,
+                (Some(_), Some(_)) if blocks_serve => GraphCodes::Blocks,
+                (Some(_), _) => GraphCodes::Bytes,
+            },
+            width: match effort {
+                HnswEffort::Beam(width) => BeamWidth::Fixed(width),
+                HnswEffort::Recall(target) => {
+                    self.expected_width(target, wanted, passing.unwrap_or(self.len))
+                }
+            },
+        }
+    }
+
     /// Returns the candidates that [`Self::search`] would rescore, with estimated distances.
     /// Vectors are read only for rows whose codes are unreliable, or for all candidates if the
-    /// index has no codes.
+    /// index has no codes. Rows beyond `bound` may be left out, so that fewer than `k` remain.
     ///
     /// # Errors
     /// [`Cancelled`] soon after `cancel` is set.
     ///
     /// # Panics
     /// Like [`Self::search`].
+    #[expect(clippy::too_many_arguments, reason = "the arguments of `search`")]
     pub fn estimate(
         &self,
         data: &VectorData<'_>,
@@ -476,10 +545,11 @@ impl HnswIndex {
         k: usize,
         effort: HnswEffort,
         allow: AllowedRows<'_>,
+        bound: f32,
         cancel: &Cancel,
     ) -> Result<(Estimates, SearchStats), Cancelled> {
         let wanted = match self.codes {
-            Some(_) => Wanted::Estimates,
+            Some(_) => Wanted::Estimates(bound),
             None => Wanted::Hits(&DistanceRange::ALL, None),
         };
         self.run(data, query, k, effort, allow, wanted, cancel)
@@ -534,7 +604,7 @@ impl HnswIndex {
         let tuning = self.tuning(data, &drop);
         let (within, read_ahead) = match wanted {
             Wanted::Hits(within, read_ahead) => (within, read_ahead),
-            Wanted::Estimates | Wanted::Beam => (&DistanceRange::ALL, None),
+            Wanted::Estimates(_) | Wanted::Beam => (&DistanceRange::ALL, None),
         };
         let (ef, target) = match tuning.effort_for(query, effort) {
             HnswEffort::Beam(ef) => (tuning.width(k, ef), None),
@@ -554,8 +624,12 @@ impl HnswIndex {
             target,
             allow,
             within,
+            bound: match wanted {
+                Wanted::Estimates(bound) => bound,
+                Wanted::Hits(..) | Wanted::Beam => f32::INFINITY,
+            },
             read_ahead,
-            only_estimates: matches!(wanted, Wanted::Estimates | Wanted::Beam),
+            only_estimates: matches!(wanted, Wanted::Estimates(_) | Wanted::Beam),
             only_beam: matches!(wanted, Wanted::Beam),
             cancel,
             distances: Cell::new(0),

@@ -18,7 +18,7 @@ use super::{
     visibility::RowSet,
 };
 use crate::{
-    FilterMethod, GroupValue, Hit, SearchSpec, SearchWork, SegmentError, TermSpec,
+    Bounds, FilterMethod, GroupValue, Hit, SearchSpec, SearchWork, SegmentError, TermSpec,
     by_element::Numbering, error::all, explain::FilterTrace, filter::dictionary::GroupingRound,
     grouping, rows, vectors::VectorColumn,
 };
@@ -27,9 +27,9 @@ impl SealedSegment {
     /// The nearest rows for each query vector, nearest first. With `group_by`, the rows of a group
     /// are adjacent.
     ///
-    /// The search is exact if few rows pass the filter, if there is no index for the metric, or if
-    /// `spec` asks for it. If an index finds fewer rows than it should, the search is repeated
-    /// exactly.
+    /// The search is exact if few rows pass the filter, if the vectors have neither an index for the
+    /// metric nor 1-bit codes, or if `spec` asks for it. If an index finds fewer rows than it should,
+    /// the search is repeated exactly.
     ///
     /// # Errors
     /// [`SegmentError::Invalid`] if a query does not fit the field; [`SegmentError::Cancelled`].
@@ -177,7 +177,7 @@ impl SealedSegment {
 
     /// The first step of a search without `group_by`: the rows that may be hits, for
     /// [`crate::best_of_candidates`]. `rows_searched` is the number of live rows in all segments of the
-    /// search.
+    /// search. Rows beyond `bounds` may be left out.
     ///
     /// # Errors
     /// As [`Self::search`].
@@ -185,6 +185,7 @@ impl SealedSegment {
         &self,
         spec: &SearchSpec,
         rows_searched: usize,
+        bounds: &Bounds,
         prefetch: Prefetch<'_>,
         cancel: &Cancel,
     ) -> Result<Candidates, SegmentError> {
@@ -208,15 +209,17 @@ impl SealedSegment {
             Plan::Index(_) | Plan::Flat | Plan::Nothing => None,
         };
         let mut search = VectorSearch::new(spec, &column, allowed, plan, cancel);
-        if spec.within.from != Bound::Unbounded {
+        let scans_signs = search.scans_signs(spec.top_k);
+        if scans_signs || spec.within.from != Bound::Unbounded {
             search.prefetch = if_needed(prefetch);
         }
         search.prepare_scan(self.flat_codes(spec), prefetch);
-        let lists = spec.queries.iter();
-        let lists = lists.map(|query| search.candidates(query, beam, prefetch));
+        let lists = spec.queries.iter().enumerate();
+        let lists =
+            lists.map(|(at, query)| search.candidates(query, beam, bounds.of(at), prefetch));
         Ok(Candidates {
             lists: match search.plan {
-                Plan::Flat if !column.is_ranged() && search.codes.is_none() => {
+                Plan::Flat if !scans_signs && !column.is_ranged() && search.codes.is_none() => {
                     search.flat_batch()?
                 }
                 _ => all(lists)?,
@@ -235,8 +238,12 @@ impl SealedSegment {
         prefetch: Prefetch<'_>,
         cancel: &Cancel,
     ) -> Result<Option<Candidates>, SegmentError> {
-        let is_by_row = column.lists().is_none();
-        let Some(filter) = is_by_row.then(|| self.post_filter(spec, cancel)).flatten() else {
+        let is_exact = || {
+            let plan = self.plan(spec, column, &RowSet::All);
+            VectorSearch::new(spec, column, RowSet::All, plan, cancel).is_exact()
+        };
+        let may_pay = spec.filter.is_some() && column.lists().is_none() && !is_exact();
+        let Some(filter) = may_pay.then(|| self.post_filter(spec, cancel)).flatten() else {
             return Ok(None);
         };
         let trace = FilterTrace::sealed(spec, self.id());
@@ -249,10 +256,10 @@ impl SealedSegment {
         )?;
         let allowed = filter.narrow(allowed);
         let plan = self.plan(spec, column, &allowed);
-        if !matches!(plan, Plan::Index(_)) {
+        let mut search = VectorSearch::new(spec, column, allowed, plan, cancel);
+        if search.is_exact() {
             return Ok(None);
         }
-        let mut search = VectorSearch::new(spec, column, allowed, plan, cancel);
         search.prefetch = if_needed(prefetch);
         let mut lists = Vec::new();
         for query in spec.queries.iter() {

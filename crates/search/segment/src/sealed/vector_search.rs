@@ -18,7 +18,7 @@ use super::{
 use crate::{
     Method, SearchSpec, SegmentError,
     minhash::Signatures,
-    vectors::{LazyCodes, VectorColumn},
+    vectors::{ColumnScan, LazyCodes, VectorColumn},
 };
 
 /// An exact search prefetches up to this number of vectors. More of them lie close enough together
@@ -39,7 +39,7 @@ pub(super) struct VectorSearch<'a> {
     pub(super) plan: Plan<'a>,
     /// The codes by which an exact search rules out most rows.
     pub(super) codes: Option<&'a FlatCodes>,
-    /// Prefetches the vectors that an index compares during its own search.
+    /// Prefetches the vectors that an index or a scan compares during its own search.
     pub(super) prefetch: Option<Prefetch<'a>>,
     pub(super) cancel: &'a Cancel,
     /// The most expensive method so far, and the number of distances.
@@ -67,10 +67,21 @@ impl<'a> VectorSearch<'a> {
         }
     }
 
+    /// Whether a search for `k` hits scans by 1-bit codes, without an index.
+    pub(super) fn scans_signs(&self, k: usize) -> bool {
+        matches!(self.plan, Plan::Flat)
+            && self.column.is_scanned_by_signs(self.spec, self.passing, k)
+    }
+
+    /// Whether the search compares all allowed rows, with neither an index nor 1-bit codes.
+    pub(super) fn is_exact(&self) -> bool {
+        !matches!(self.plan, Plan::Index(_)) && !self.scans_signs(self.spec.top_k)
+    }
+
     /// Gets the codes for an exact search. Without codes, prefetches the vectors if only a few pass
     /// the filter.
     pub(super) fn prepare_scan(&mut self, codes: Option<&'a LazyCodes>, prefetch: Prefetch<'_>) {
-        if !matches!(self.plan, Plan::Flat) {
+        if !matches!(self.plan, Plan::Flat) || self.scans_signs(self.spec.top_k) {
             return;
         }
         self.codes =
@@ -86,23 +97,28 @@ impl<'a> VectorSearch<'a> {
         }
     }
 
-    /// The allowed rows that may be hits.
+    /// The allowed rows that may be hits. Those beyond `bound` may be left out.
     pub(super) fn candidates(
         &self,
         query: &QueryVector,
         beam: Option<Beam>,
+        bound: f32,
         prefetch: Prefetch<'_>,
     ) -> Result<Estimates, SegmentError> {
         if let Some(hits) = self.few_within_radius(query)? {
             return Ok(hits.into());
         }
         let k = self.spec.top_k;
-        let (wanted, limit) = beam.map_or((k, k), |beam| (beam.hits_max.min(k), beam.limit));
-        let Some(found) = self.estimated(query, wanted, graph_effort(self.spec, limit))? else {
+        let (wanted, limit) = Beam::limits(beam, self.spec);
+        if matches!(self.plan, Plan::Flat) {
+            return self.flat(query, k, bound).map(Estimates::from);
+        }
+        let effort = graph_effort(self.spec, limit);
+        let Some(found) = self.estimated(query, wanted, effort, bound)? else {
             return self.nearest(query, k).map(Estimates::from);
         };
-        if found.len() < wanted.min(self.passing) {
-            return self.flat(query, k).map(Estimates::from);
+        if bound == f32::INFINITY && found.len() < wanted.min(self.passing) {
+            return self.flat(query, k, bound).map(Estimates::from);
         }
         if found.len() <= Candidates::count_max(k) {
             return Ok(found);
@@ -155,6 +171,7 @@ impl<'a> VectorSearch<'a> {
         query: &QueryVector,
         k: usize,
         effort: HnswEffort,
+        bound: f32,
     ) -> Result<Option<Estimates>, SegmentError> {
         // Only exact distances tell which rows are beyond a lower bound.
         let (Plan::Index(index), Bound::Unbounded) = (&self.plan, self.spec.within.from) else {
@@ -164,7 +181,7 @@ impl<'a> VectorSearch<'a> {
             VectorIndex::Hnsw(graph) => {
                 let data = self.column.data()?;
                 let (found, stats) =
-                    graph.estimate(&data, query, k, effort, self.allow(), self.cancel)?;
+                    graph.estimate(&data, query, k, effort, self.allow(), bound, self.cancel)?;
                 self.count(stats.method.into(), stats.distances);
                 Ok(Some(found))
             }
@@ -188,7 +205,7 @@ impl<'a> VectorSearch<'a> {
         IvfSearch {
             k,
             nprobe: nprobe(index, self.spec),
-            recall: self.spec.params.recall,
+            recall: self.spec.params.target(k),
             allow: self.allow(),
             passing: self.passing,
             rows: self.column.rows(),
@@ -204,12 +221,12 @@ impl<'a> VectorSearch<'a> {
     ) -> Result<Vec<Neighbor>, SegmentError> {
         match self.plan {
             Plan::Nothing => Ok(Vec::new()),
-            Plan::Flat => self.flat(query, k),
+            Plan::Flat => self.flat(query, k, f32::INFINITY),
             Plan::Index(index) => {
                 let found = self.indexed(index, query, k)?;
                 match found {
                     Some(found) => Ok(found),
-                    None => self.flat(query, k),
+                    None => self.flat(query, k, f32::INFINITY),
                 }
             }
         }
@@ -234,19 +251,41 @@ impl<'a> VectorSearch<'a> {
         }
     }
 
-    fn flat(&self, query: &QueryVector, k: usize) -> Result<Vec<Neighbor>, SegmentError> {
-        self.count(Method::ExactScan, self.passing as u64);
+    /// The `k` nearest allowed rows, without an index. Those beyond `bound` may be left out.
+    fn flat(
+        &self,
+        query: &QueryVector,
+        k: usize,
+        bound: f32,
+    ) -> Result<Vec<Neighbor>, SegmentError> {
         let allowed = self.allowed.some();
         let positions = allowed.map(|bits| self.column.allowed_positions(bits));
         let allow = positions
             .as_deref()
             .map_or(AllowedRows::All, AllowedRows::Bits);
+        if self.scans_signs(k) {
+            self.count(Method::SignScan, self.passing as u64);
+            let mut scan = ColumnScan::new(self.spec);
+            scan.add(self.column, allow, 0)?;
+            let encoder = self.column.sign_encoder(self.spec.metric)?;
+            let read_ahead = |positions: &[u32]| self.read_ahead(positions);
+            return scan.nearest(encoder, query, (k, bound), &read_ahead, self.cancel);
+        }
+        self.count(Method::ExactScan, self.passing as u64);
         let Some(codes) = self.codes else {
             return self.column.nearest(query, self.spec, allow, k, self.cancel);
         };
         let SearchSpec { metric, within, .. } = self.spec;
         let data = self.column.data()?;
-        let found = codes.search(&data, query, *metric, allow, k, within, self.cancel)?;
+        let found = codes.search(
+            &data,
+            query,
+            *metric,
+            allow,
+            k,
+            &within.up_to(bound),
+            self.cancel,
+        )?;
         Ok(self.column.to_rows(found))
     }
 
