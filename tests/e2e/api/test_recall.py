@@ -125,6 +125,35 @@ def test_live_queries_are_measured_and_their_effort_is_corrected(server, client,
     assert metric("", "fixed") == pytest.approx(true)
 
 
+@pytest.mark.process
+def test_the_effort_falls_for_easy_queries_and_returns_for_hard_ones(server, client, name):
+    def effort(queries):
+        return work(client, name, queries, recall=0.95)["effort"]
+
+    def recall(queries):
+        return recalls(search(client, name, queries, recall=0.95), l2(queries)).mean()
+
+    def is_lowered():
+        assert recall(OWN) >= 0.92
+        return effort(OWN[:1]) < 0.5
+
+    fill(client, name, ROWS, "HNSW", efConstruction=100)
+    start = work(client, name, OWN[:50], recall=0.95)
+    assert start["effort"] == 1 and work(client, name, OWN[:1], ef=20)["effort"] is None
+    wait_until("the effort is lowered", is_lowered, timeout=180)
+    assert work(client, name, OWN[:50], recall=0.95)["distances"] < start["distances"]
+    assert re.search(rf'^holdfast_collection_search_effort{{.*"{name}".*}} 0\.', server.get("/metrics")[1], re.M)
+
+    client.alter_collection_properties(name, {"search.lower_effort": False})
+    assert work(client, name, OWN[:50], recall=0.95)["distances"] == start["distances"]
+    client.drop_collection_properties(name, ["search.lower_effort"])
+
+    # The first search with other queries already gets the effort of the start.
+    assert effort(OWN[:1]) < 1
+    assert recall(MEANS[:100]) >= 0.88
+    assert effort(MEANS[100:101]) >= 1
+
+
 def test_lists_with_long_rows_do_not_displace_the_list_of_the_query(client, name):
     rows = ROWS.copy()
     rows[::150] *= 5

@@ -1,6 +1,7 @@
 """Searches in the vectors of arrays of structs: by element, and by lists with MAX_SIM."""
 
 import contextlib
+import re
 
 import bulk
 import numpy as np
@@ -9,6 +10,7 @@ from indexes import wait_for_indexes
 from pymilvus import AnnSearchRequest, DataType, MilvusException, RRFRanker, WeightedRanker
 from pymilvus.client.embedding_list import EmbeddingList
 from rest_client import Rest
+from server import wait_until
 
 DIM = 8
 RANDOM = np.random.default_rng(36)
@@ -234,3 +236,36 @@ def test_an_index_finds_the_rows_that_max_sim_scores(client, name, index_type, m
         is_indexed = [segment["method"] for segment in hits[0]["entity"]["$explain"]] == [method]
         found += is_indexed * len(set(keys) & set((1 + np.argsort(distances[1:])[:5]).tolist()))
     assert found >= 40
+
+
+@pytest.mark.process
+def test_max_sim_finds_the_rows_with_most_frequent_words_and_is_measured(server, client, name):
+    random = np.random.default_rng(3)
+    words = random.standard_normal((40, 16), dtype=np.float32)
+
+    def texts(count, length):
+        noise = random.standard_normal((count, length, 16), dtype=np.float32)
+        return words[random.integers(len(words), size=(count, length))] + 0.1 * noise
+
+    # Each word has hundreds of equally near vectors, far more than a query vector retrieves.
+    vectors, queries = texts(3_000, 10), texts(20, 8)
+    create(client, name, {"v": (DataType.FLOAT_VECTOR, 16)}, {"v": ("IVF_FLAT", "MAX_SIM_L2")})
+    bulk.insert_lists(client, name, 0, vectors)
+    client.flush(name)
+    wait_for_indexes(client, name)
+
+    def search(**params):
+        lists = [EmbeddingList(query) for query in queries]
+        return client.search(name, lists, limit=5, search_params={"params": params})
+
+    def recall(**params):
+        return np.mean(search(ef=16, enable_recall_calculation=True, **params).recalls)
+
+    def measured():
+        recall(max_sim_candidates=20)
+        return re.search(rf'^holdfast_collection_recall{{.*"{name}".*}} (\S+)$', server.get("/metrics")[1], re.M)
+
+    # A fixed number of candidates never begins again, which shows what the neighbours alone find.
+    wait_until("the index is searched", lambda: recall(max_sim_candidates=20) < 0.5)
+    assert recall() >= 0.95
+    wait_until("the recall is measured", lambda: (found := measured()) and float(found[1]) < 0.9)

@@ -15,7 +15,7 @@
 //! | `read_ahead`  | lets several pages of an iterator share one search                 |
 //! | `pages`       | makes the pages of an approximate search fit together              |
 //! | `effort`      | how much effort a search asks of an index                          |
-//! | `recall`      | measures the recall of searches, and corrects their targets        |
+//! | `recall`      | measures the recall of searches, and sets their effort by it       |
 //! | `plan_cache`  | the plans and filters of recent searches                           |
 //! | `search`      | one search                                                         |
 //! | `nearest`     | the nearest rows for the queries of a search                       |

@@ -107,6 +107,15 @@ impl SearchParams {
     /// The beam width without `ef` and `recall`, unless `top_k` is larger.
     pub const EF_DEFAULT: usize = 64;
 
+    /// The neighbours that each query vector of a `MAX_SIM` search for `limit` hits retrieves first.
+    #[must_use]
+    pub fn max_sim_neighbours(&self, limit: usize) -> usize {
+        const NEIGHBOURS_DEFAULT: usize = 128;
+        const ANN_RATIO_DEFAULT: f32 = 3.0;
+        let by_ratio = self.max_sim.ann_ratio.unwrap_or(ANN_RATIO_DEFAULT) * limit as f32;
+        (by_ratio as usize).max(self.ef.unwrap_or(NEIGHBOURS_DEFAULT))
+    }
+
     /// The recall target for `limit` hits, if the search has one.
     #[must_use]
     pub fn target(&self, limit: usize) -> Option<RecallTarget> {

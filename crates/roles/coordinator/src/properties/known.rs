@@ -10,8 +10,8 @@ use holdfast_meta::{
     limits::{DENY_DDL, Denial, Limit, PARTITION_QUOTA},
     property::{
         COLLECTIONS_MAX, DIVIDE_BY_VECTOR, DYNAMIC, ERASE_AFTER, HIGH_KEYS, ISOLATION, KEY_FLOOR,
-        KEY_FLOOR_MAX, LARGE_TOP_K, MISSING_KEYS_DIFFER, QUERY_MODE, RECALL, SKIP_LOAD,
-        parse_erase_after, parse_high_keys, parse_key_floor, parse_recall,
+        KEY_FLOOR_MAX, LARGE_TOP_K, LOWER_EFFORT, MISSING_KEYS_DIFFER, QUERY_MODE, RECALL,
+        SKIP_LOAD, parse_erase_after, parse_high_keys, parse_key_floor, parse_recall,
     },
 };
 use holdfast_restore::{WINDOW, parse_window};
@@ -98,6 +98,7 @@ const COLLECTION: &[(&str, Support)] = &[
     (TTL_FIELD, Applied(ValueKind::Any)),
     (QUERY_MODE, Applied(ValueKind::QueryMode)),
     (RECALL, Applied(ValueKind::Recall)),
+    (LOWER_EFFORT, SWITCH),
     ("collection.shardNum", Unsupported(RESHARDING)),
     ("collection.shardSplitMode", Unsupported(RESHARDING)),
     ("collection.external_source", Unsupported(EXTERNAL)),

@@ -46,17 +46,21 @@ pub(super) fn recall(
     }
     // Clients send 0 for a level that was not set, and Milvus takes any number.
     let level = integer(params, "level", i64::MIN..=i64::MAX)?.filter(|&level| level > 0);
-    let property = meta
-        .properties
-        .get(RECALL)
-        .and_then(|value| parse_recall(value));
-    let mut usual = property.unwrap_or(RECALL_DEFAULT);
+    let mut usual = usual_recall(meta);
     if params.boolean("iterator")? == Some(true) {
         usual = usual.max(RECALL_OF_ITERATORS);
     }
     Ok(asked
         .or(level.map(|level| LEVELS[level.min(LEVELS.len()) - 1]))
         .or(Some(usual)))
+}
+
+/// The recall target of a collection's searches that name none.
+pub(super) fn usual_recall(meta: &CollectionMeta) -> f32 {
+    let property = meta.properties.get(RECALL);
+    property
+        .and_then(|value| parse_recall(value))
+        .unwrap_or(RECALL_DEFAULT)
 }
 
 /// The beam width and the number of lists that a search asks for.

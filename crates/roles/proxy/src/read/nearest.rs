@@ -15,8 +15,9 @@ use holdfast_types::{Coded, Failure, FieldSchema, Metric, Pk, PkList, Value, col
 use crate::{
     Proxy,
     read::{
+        explain::ExplainedEffort,
         memory::ReadMemory,
-        recall,
+        recall::{self, CallerId},
         search::{Input, Search},
         terms,
         view::View,
@@ -49,6 +50,8 @@ pub(crate) struct Compared {
     ignore_growing: bool,
     /// Whether the search is included in its collection's recall monitoring.
     is_watched: bool,
+    caller: CallerId,
+    explained_effort: Option<ExplainedEffort>,
     /// The memory of the vectors looked up by key, or of the terms of texts.
     _memory: ReadMemory,
 }
@@ -97,6 +100,8 @@ impl Compared {
             places,
             ignore_growing: plan.ignore_growing,
             is_watched: !plan.is_iterator && !plan.ignore_growing,
+            caller: search.caller,
+            explained_effort: plan.explained_effort.clone(),
             _memory: memory,
         })
     }
@@ -124,11 +129,14 @@ impl Compared {
         }
         let watched = self
             .is_watched
-            .then(|| recall::watch(proxy, view, &mut spec));
+            .then(|| recall::watch(proxy, view, self.caller, &mut spec));
         let spec = Arc::new(spec);
-        let found = nearest(proxy, view, Arc::clone(&spec), self.ignore_growing).await?;
+        let mut found = nearest(proxy, view, Arc::clone(&spec), self.ignore_growing).await?;
         if let Some(watched) = watched.flatten() {
-            watched.finish(proxy, view, &spec, &found);
+            let effort = watched.finish(proxy, view, &spec, &mut found).await?;
+            if let Some((explained, effort)) = self.explained_effort.as_ref().zip(effort) {
+                explained.add(effort);
+            }
         }
         let Some((places, n)) = &self.places else {
             return Ok(found);

@@ -13,7 +13,7 @@ use holdfast_ranking::{
 use holdfast_segment::{Explanation, GroupBy, SearchParams, SearchSpec};
 use holdfast_types::{Bm25Params, Failure, FieldSchema, Metric, Timestamp, TtlCutoff, VectorType};
 
-use crate::read::{effort, groups, order_by, window};
+use crate::read::{effort, explain::ExplainedEffort, groups, order_by, window};
 
 /// The position of a search iterator.
 #[derive(Clone, Debug, PartialEq)]
@@ -53,6 +53,8 @@ pub(crate) struct SearchPlan {
     pub(crate) analyzer: Option<String>,
     /// Collects the work done in each segment, if the client asked for an explanation.
     pub(crate) explain: Option<Explanation>,
+    /// Collects the effort that the proxy chose, if the client asked for an explanation.
+    pub(crate) explained_effort: Option<ExplainedEffort>,
     /// Whether the answer says what recall it has.
     pub(crate) shows_recall: bool,
 }
@@ -97,6 +99,7 @@ impl SearchPlan {
             .text("analyzer_name")
             .filter(|name| !name.is_empty() && metric == Metric::Bm25);
         let analyzer = analyzer.map(str::to_owned);
+        let is_explained = params.boolean("explain")? == Some(true);
         let mut plan = Self {
             params: search_params(meta, &field, metric, params)?,
             field,
@@ -113,7 +116,8 @@ impl SearchPlan {
             is_iterator,
             ignore_growing,
             analyzer,
-            explain: (params.boolean("explain")? == Some(true)).then(Explanation::default),
+            explain: is_explained.then(Explanation::default),
+            explained_effort: is_explained.then(ExplainedEffort::default),
             shows_recall: params.boolean("enable_recall_calculation")? == Some(true),
         };
         if let Some(grouping) = Grouping::of(&meta.schema, params)? {

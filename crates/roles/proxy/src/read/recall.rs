@@ -1,204 +1,279 @@
-//! The recall of searches: on request by an exact search, and all the time by repeating a few of them in
-//! the background with far more effort.
+//! The recall of searches: on request by an exact search, and all the time by repeating a few queries in
+//! the background. Those samples set the effort of later searches (docs/internals/recall.md).
 //!
-//! | module       | what it knows                                               |
-//! |--------------|-------------------------------------------------------------|
-//! | `budget`     | how many queries may be repeated; pure                      |
-//! | `correction` | the mean recall, and how much stricter targets must be; pure |
+//! | module       | what it knows                                                   |
+//! |--------------|-----------------------------------------------------------------|
+//! | `class`      | which searches share an effort, and their parameters at a level |
+//! | `controller` | the effort of each query, and which are sampled; pure           |
+//! | `kind`       | the samples and the effort of similar queries; pure             |
+//! | `profile`    | tells kinds of queries apart; pure                              |
+//! | `curve`      | the least effort that samples justify; pure                     |
+//! | `budget`     | how many queries may be sampled; pure                           |
+//! | `sampling`   | repeats queries at several efforts                              |
+//! | `measured`   | the mean recall of recent samples, as metrics                   |
 
 mod budget;
-mod correction;
+mod class;
+mod controller;
+mod curve;
+mod kind;
+mod measured;
+mod profile;
+mod sampling;
 
 use std::{
+    borrow::Cow,
     collections::{BTreeMap, HashSet},
+    hash::{DefaultHasher, Hash, Hasher},
     ops::Bound,
     sync::Arc,
     time::Duration,
 };
 
-use holdfast_index::RecallTarget;
+use holdfast_index::QueryVector;
 use holdfast_node_api::read::HitLists;
-use holdfast_segment::{Explanation, Hit, Method, SearchSpec};
-use holdfast_types::{CollectionId, Failure, FieldId};
-use metrics::{counter, gauge};
+use holdfast_segment::{Hit, Holder, SearchParams, SearchSpec};
+use holdfast_types::{Failure, Metric};
 use parking_lot::{Mutex, RwLock};
 
-use self::{budget::Budget, correction::Correction};
+pub(crate) use self::controller::CallerId;
+use self::{
+    class::Class,
+    controller::{Answer, Controller, Verdict},
+    measured::Measured,
+    profile::{Centre, Traits},
+    sampling::{Chosen, Sampler},
+};
 use super::{
     search::{self, Search},
     view::View,
 };
-use crate::Proxy;
+use crate::{Proxy, session::Caller};
 
-/// The recall target of a reference search. Unlike an exact search, it costs about ten ordinary
-/// ones however large the collection is, and reads few vectors. Segments are scanned where that is
-/// cheaper.
-const REFERENCE_RECALL: f32 = 0.9998;
-/// The most hits of a search that is repeated, because no memory is reserved for the repetition.
+/// The most hits of a search that is measured.
 const HITS_MAX: usize = 1_024;
-/// A repeated search is given up after this time.
-const WAIT_MAX: Duration = Duration::from_secs(30);
 /// Maximum number of search classes. At this number, the least recently searched half is evicted.
-const CLASSES_MAX: usize = 16_384;
+const CLASSES_MAX: usize = 4_096;
+/// A query is searched again if it needs a level that is more than this above the one that it got.
+const LEVEL_SLACK: f32 = 0.25;
 
-/// Searches that are measured together.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Class {
-    collection: CollectionId,
-    field: FieldId,
-    is_filtered: bool,
-    /// Whether the searches set `ef` or `nprobe` explicitly.
-    is_fixed: bool,
+impl From<&Caller> for CallerId {
+    /// Callers differ by their user and their connection.
+    fn from(caller: &Caller) -> Self {
+        let mut hasher = DefaultHasher::new();
+        (caller.principal().name(), caller.peer).hash(&mut hasher);
+        Self(hasher.finish())
+    }
 }
 
-#[derive(Default)]
+/// What a proxy knows about one class of searches.
 struct State {
-    budget: Budget,
-    correction: Correction,
+    controller: Controller,
+    centre: Centre,
+    /// Shared by the classes that have the same labels in the metrics.
+    measured: Arc<Mutex<Measured>>,
     searched_at: Duration,
 }
 
 /// The recall that this proxy has measured, by class of search.
 #[derive(Default)]
-pub(crate) struct RecallMonitor(RwLock<BTreeMap<Class, Arc<Mutex<State>>>>);
+pub(crate) struct RecallMonitor {
+    classes: RwLock<BTreeMap<Class, Arc<Mutex<State>>>>,
+    sampler: Sampler,
+}
 
 impl RecallMonitor {
-    fn state(&self, class: Class) -> Arc<Mutex<State>> {
-        if let Some(state) = self.0.read().get(&class) {
+    fn state(&self, class: Class, now: Duration) -> Arc<Mutex<State>> {
+        if let Some(state) = self.classes.read().get(&class) {
             return Arc::clone(state);
         }
-        let mut all = self.0.write();
+        let mut all = self.classes.write();
         if all.len() >= CLASSES_MAX {
             let mut times: Vec<_> = all.values().map(|state| state.lock().searched_at).collect();
             let median = *times.select_nth_unstable(CLASSES_MAX / 2).1;
             all.retain(|_, state| state.lock().searched_at > median);
         }
-        Arc::clone(all.entry(class).or_default())
+        let neighbours = [all.range(..class).next_back(), all.range(class..).next()];
+        let mut neighbours = neighbours.into_iter().flatten();
+        let sibling = neighbours.find(|(other, _)| other.labels == class.labels);
+        let measured = sibling.map(|(_, state)| Arc::clone(&state.lock().measured));
+        Arc::clone(all.entry(class).or_insert_with(|| {
+            Arc::new(Mutex::new(State {
+                controller: Controller::new(class.target(), class.may_lower),
+                centre: Centre::default(),
+                measured: measured.unwrap_or_default(),
+                searched_at: now,
+            }))
+        }))
     }
 }
 
-/// A search that may be repeated to measure its recall.
+/// A running search whose effort the proxy has set.
 pub(super) struct Watched {
     class: Class,
     state: Arc<Mutex<State>>,
-    /// The recall target before correction.
-    target: f32,
+    caller: CallerId,
+    /// The parameters that the client asked for.
+    asked: SearchParams,
+    level: f32,
     started: Duration,
 }
 
-/// Applies the recall correction to a starting search, and tracks it. `None` if such searches are
-/// not measured.
-pub(super) fn watch(proxy: &Proxy, view: &View, spec: &mut SearchSpec) -> Option<Watched> {
-    let target = spec.params.recall.filter(|_| !spec.params.exact)?;
-    let class = Class {
-        collection: view.meta.id,
-        field: spec.field,
-        is_filtered: spec.filter.is_some(),
-        is_fixed: spec.params.ef.or(spec.params.nprobe).is_some(),
-    };
-    let state = proxy.recall.state(class);
-    spec.params.recall = Some(state.lock().correction.applied_to(target));
-    let is_plain = spec.group_by.is_none() && spec.within.from == Bound::Unbounded;
-    (is_plain && spec.top_k <= HITS_MAX).then(|| Watched {
+/// Sets the effort of a starting search. `None` if such searches have no recall target.
+pub(super) fn watch(
+    proxy: &Proxy,
+    view: &View,
+    caller: CallerId,
+    spec: &mut SearchSpec,
+) -> Option<Watched> {
+    let class = Class::of(&view.meta, spec)?;
+    let started = proxy.clock.monotonic();
+    let state = proxy.recall.state(class, started);
+    let mut level = state.lock().controller.level(caller);
+    if !is_measured(spec) {
+        level = level.max(0.0);
+    }
+    let asked = spec.params;
+    if !class.labels.is_fixed {
+        spec.params = class.params_at(level, asked, spec.top_k);
+    }
+    Some(Watched {
         class,
         state,
-        target,
-        started: proxy.clock.monotonic(),
+        caller,
+        asked,
+        level,
+        started,
     })
 }
 
+/// Whether samples are taken from such a search. Others get at least the calibrated effort.
+fn is_measured(spec: &SearchSpec) -> bool {
+    spec.group_by.is_none() && spec.within.from == Bound::Unbounded && spec.top_k <= HITS_MAX
+}
+
 impl Watched {
-    /// Repeats some of the search's queries in the background to measure recall, if the sampling
-    /// budget allows it.
-    pub(super) fn finish(self, proxy: &Proxy, view: &View, spec: &SearchSpec, found: &HitLists) {
-        let now = proxy.clock.monotonic();
-        let chosen = {
-            let mut state = self.state.lock();
-            state.searched_at = now;
-            state.budget.choose(
-                found.len().min(spec.queries.len()),
-                now.saturating_sub(self.started),
-            )
-        };
-        if chosen.is_empty() {
-            return;
+    /// Judges what the search has `found`. Searches again for queries that need more effort than they
+    /// got, and hands a few queries to the sampler. Returns the highest effort that was made, as a
+    /// multiple of the calibrated one; `None` if the client has fixed it.
+    ///
+    /// # Errors
+    /// The failure of the second search.
+    pub(super) async fn finish(
+        self,
+        proxy: &Proxy,
+        view: &View,
+        spec: &SearchSpec,
+        found: &mut HitLists,
+    ) -> Result<Option<f32>, Failure> {
+        let mut level = self.level;
+        if is_measured(spec) {
+            let judged = self.judge(proxy, spec, found);
+            let needs_more = |at: &usize| judged[*at].1.level > self.level + LEVEL_SLACK;
+            let again: Vec<usize> = (0..judged.len()).filter(needs_more).collect();
+            if !again.is_empty() {
+                level = again
+                    .iter()
+                    .map(|at| judged[*at].1.level)
+                    .fold(level, f32::max);
+                let params = self.class.params_at(level, self.asked, spec.top_k);
+                let second = Arc::new(part_of(spec, &again, params));
+                let better = Box::pin(view.search(proxy, second, false)).await?;
+                for (at, hits) in again.into_iter().zip(better) {
+                    found[at] = hits;
+                }
+            }
+            let sampled = judged
+                .into_iter()
+                .enumerate()
+                .filter(|(_, it)| it.1.is_sampled);
+            let chosen = sampled.map(|(at, (traits, verdict))| Chosen {
+                at,
+                traits,
+                verdict,
+                found: found[at].clone(),
+            });
+            proxy
+                .recall
+                .sampler
+                .submit(proxy, view, spec, &self, chosen.collect());
         }
-        let mut reference = spec.clone();
-        reference.queries = chosen.iter().map(|&at| spec.queries[at].clone()).collect();
-        reference.params.ef = None;
-        reference.params.nprobe = None;
-        // The usual reference may miss the same rows as the searches do.
-        let needs_scan = !self.class.is_fixed && self.state.lock().correction.is_large();
-        reference.params.recall = Some(if needs_scan {
-            RecallTarget::SCAN
-        } else {
-            REFERENCE_RECALL
-        });
-        let found = chosen.iter().map(|&at| found[at].clone()).collect();
-        tokio::spawn(Box::pin(self.repeat(
-            proxy.clone(),
-            without_fields(view),
-            reference,
-            found,
-        )));
+        Ok((!self.class.labels.is_fixed).then(|| level.exp2()))
     }
 
-    async fn repeat(self, proxy: Proxy, view: View, mut spec: SearchSpec, found: HitLists) {
-        let started = proxy.clock.monotonic();
-        let work = Explanation::default();
-        spec.explain = Some(work.clone());
-        let best = tokio::time::timeout(WAIT_MAX, view.search(&proxy, Arc::new(spec), false)).await;
-        // Sum the segments' times, because they may have been searched in parallel.
-        let worked: Duration = work.segments().iter().map(|segment| segment.time).sum();
-        let waited = proxy.clock.monotonic().saturating_sub(started);
+    fn judge(
+        &self,
+        proxy: &Proxy,
+        spec: &SearchSpec,
+        found: &HitLists,
+    ) -> Vec<(Option<Traits>, Verdict)> {
+        let now = proxy.clock.monotonic();
+        let room = proxy.recall.sampler.room(spec);
         let mut state = self.state.lock();
-        let Ok(Ok(best)) = best else {
-            state.budget.pay(found.len(), worked);
-            tracing::debug!(outcome = ?best, "could not repeat a search to measure its recall");
-            return;
+        state.searched_at = now;
+        let answer = |(query, hits): (&QueryVector, &Vec<Hit>)| {
+            let sealed = hits.iter().rfind(|hit| hit.row.holder == Holder::QueryNode);
+            let traits = self
+                .class
+                .may_lower
+                .then(|| traits(&mut state.centre, spec.metric, query, hits));
+            Answer {
+                traits: traits.flatten(),
+                segment: sealed.map(|hit| hit.row.segment.0),
+            }
         };
-        // The exact answers of many small namespaces would hide what the indexes of a large one miss.
-        let is_exact = |method| matches!(method, Method::ExactScan | Method::Skipped);
-        if view.meta.schema.has_namespaces() && work.segments().iter().all(|it| is_exact(it.method))
-        {
-            state.budget.discard();
-            return;
+        let answers: Vec<Answer> = spec.queries.iter().zip(found).map(answer).collect();
+        let took = now.saturating_sub(self.started);
+        let verdicts = state.controller.judge(self.caller, &answers, took, room);
+        answers.iter().map(|it| it.traits).zip(verdicts).collect()
+    }
+}
+
+/// The traits of a dense query with these hits.
+fn traits(
+    centre: &mut Centre,
+    metric: Metric,
+    query: &QueryVector,
+    hits: &[Hit],
+) -> Option<Traits> {
+    let values: Cow<'_, [f32]> = match query {
+        QueryVector::F32(values) => values.into(),
+        QueryVector::F16(values) => values.iter().map(|x| x.to_f32()).collect(),
+        QueryVector::Bf16(values) => values.iter().map(|x| x.to_f32()).collect(),
+        QueryVector::I8(values) => values.iter().map(|x| f32::from(*x)).collect(),
+        QueryVector::Binary(_) | QueryVector::Sparse(_) => return None,
+    };
+    // With cosines and inner products, the length of a query does not change its hits.
+    let scale = if metric == Metric::L2 {
+        1.0
+    } else {
+        profile::square_of(&values, &values, |x, _| x)
+            .sqrt()
+            .recip()
+    };
+    if !scale.is_finite() {
+        return None;
+    }
+    let square = |hit: &Hit| {
+        if metric == Metric::Cosine {
+            2.0 + 2.0 * hit.distance
+        } else {
+            scale * hit.distance
         }
-        state.budget.pay(found.len(), worked.max(waited));
-        let recalls = found
+    };
+    let from_centre = centre.distance(&values, scale)?;
+    profile::traits(from_centre, square(hits.first()?), square(hits.last()?))
+}
+
+/// The search for the queries of `spec` at these positions, with other parameters.
+fn part_of(spec: &SearchSpec, positions: &[usize], params: SearchParams) -> SearchSpec {
+    SearchSpec {
+        queries: positions
             .iter()
-            .zip(&best)
-            .map(|(found, best)| recall_of(found, best));
-        if state.correction.add(self.target, recalls) && !self.class.is_fixed {
-            state.budget.hurry();
-        }
-        let Some(field) = view.meta.schema.field_by_id(self.class.field) else {
-            return;
-        };
-        let field = &field.name;
-        let measured = &state.correction;
-        let filtered = if self.class.is_filtered {
-            "true"
-        } else {
-            "false"
-        };
-        let effort = if self.class.is_fixed {
-            "fixed"
-        } else {
-            "target"
-        };
-        proxy.collection_metrics.record(view.meta.public_id(), || {
-            gauge!("holdfast_collection_recall", "field" => field.clone(), "filtered" => filtered, "effort" => effort)
-                .set(measured.recall());
-            gauge!("holdfast_collection_recall_error", "field" => field.clone(), "filtered" => filtered, "effort" => effort)
-                .set(measured.standard_error());
-            gauge!("holdfast_collection_recall_target", "field" => field.clone(), "filtered" => filtered, "effort" => effort)
-                .set(measured.target());
-            gauge!("holdfast_collection_recall_correction", "field" => field.clone(), "filtered" => filtered, "effort" => effort)
-                .set(measured.factor());
-            counter!("holdfast_collection_recall_samples_total", "field" => field.clone(), "filtered" => filtered, "effort" => effort)
-                .increment(found.len() as u64);
-        });
+            .map(|at| spec.queries[*at].clone())
+            .collect(),
+        params,
+        ..spec.clone()
     }
 }
 

@@ -82,8 +82,8 @@ impl Results {
     }
 
     /// Adds the work of the search as an output field.
-    pub(crate) fn add_explanation(&mut self, explanation: &Explanation) {
-        let column = explain::column(explanation, self.data.scores.len());
+    pub(crate) fn add_explanation(&mut self, explanation: &Explanation, effort: Option<f64>) {
+        let column = explain::column(explanation, effort, self.data.scores.len());
         self.data.output_fields.push(column.field_name.clone());
         self.data.fields_data.push(column);
     }

@@ -27,7 +27,9 @@ use crate::{
     Proxy, past,
     read::{
         boost::Boosts,
-        buckets, filter, groups,
+        buckets,
+        explain::ExplainedEffort,
+        filter, groups,
         guarantee::{ConsistencyRequest, guarantee},
         highlight::Highlighter,
         hybrid, isolation,
@@ -40,7 +42,7 @@ use crate::{
         plan_cache::{PlanCache, Planned},
         protect::protect,
         read_ahead::{self, IteratorKey},
-        recall,
+        recall::{self, CallerId},
         rerank::{self, Functions, Rerank},
         results::{Results, answer, collect},
         terms::Texts,
@@ -65,6 +67,7 @@ pub(crate) struct Search {
     pub(crate) rerank: Option<Rerank>,
     pub(crate) highlighter: Option<Highlighter>,
     pub(crate) aggregation: Option<Arc<SearchAggregation>>,
+    pub(crate) caller: CallerId,
 }
 
 impl Search {
@@ -147,7 +150,7 @@ async fn search_once(
         is_iterator: false,
     };
     let mut memory = ReadMemory::new(&proxy.budget);
-    let mut search = parse(&proxy.plans, &meta, request, &mut memory)?;
+    let mut search = parse(&proxy.plans, caller, &meta, request, &mut memory)?;
     proxy
         .admission
         .limiter
@@ -168,7 +171,8 @@ async fn search_once(
         proxy, view, &search, &output
     ))?;
     if let Some(explanation) = &search.plan.explain {
-        results.add_explanation(explanation);
+        let effort = search.plan.explained_effort.as_ref();
+        results.add_explanation(explanation, effort.and_then(ExplainedEffort::rounded));
     }
     let session_ts = if search.plan.is_iterator { ts.0 } else { 0 };
     Ok(results.into_reply(collection_name, session_ts))
@@ -177,6 +181,7 @@ async fn search_once(
 /// Parses a search, or one search of a hybrid search.
 pub(crate) fn parse(
     plans: &PlanCache,
+    caller: &Caller,
     meta: &Arc<CollectionMeta>,
     mut request: milvus::SearchRequest,
     memory: &mut ReadMemory,
@@ -254,6 +259,7 @@ pub(crate) fn parse(
         rerank,
         highlighter: highlighter.transpose()?,
         aggregation: None,
+        caller: caller.into(),
     };
     groups::check_ranking(&search)?;
     if let Some(spec) = &request.search_aggregation {

@@ -28,11 +28,6 @@ use crate::{
     rows,
 };
 
-/// Neighbours of a query vector, if the client sets no `ef`.
-const NEIGHBOURS_DEFAULT: usize = 128;
-/// The default for the minimum number of neighbours that a query vector retrieves per requested
-/// hit.
-const ANN_RATIO_DEFAULT: f32 = 3.0;
 /// Minimum number of neighbours per query vector, even in a segment with a small share of the rows.
 const NEIGHBOURS_MIN: usize = 16;
 /// Rows that are scored first, for each neighbour of a query vector.
@@ -41,6 +36,10 @@ const CANDIDATES_PER_NEIGHBOUR: usize = 2;
 const SETTLED_DIVISOR: usize = 3;
 /// At most one in this many hits may be in the second half of the ranked rows.
 const LATE_DIVISOR: usize = 4;
+/// On average, this many query vectors must have a neighbour in a hit, or else half of them. Hits
+/// with fewer were found by luck, and as many others were not. That happens if the query has only
+/// frequent words, each with thousands of equally near vectors.
+const MATCHES_MIN: f32 = 3.0;
 /// The factor by which the neighbours per query vector grow when a search must be widened.
 const WIDENING: usize = 4;
 /// Finding a neighbour takes about as long as this many distances of a scan.
@@ -162,6 +161,15 @@ struct Matches {
     last: Option<usize>,
 }
 
+/// A row in which query vectors have neighbours.
+struct RankedRow {
+    row: u32,
+    /// The number of those query vectors.
+    matches: f32,
+    /// By how much the row is nearer than one without any neighbour.
+    gain: f32,
+}
+
 /// One search over the allowed rows.
 struct ListSearch<'a> {
     spec: &'a SearchSpec,
@@ -191,8 +199,7 @@ impl ListSearch<'_> {
         }
         let k = self.spec.top_k;
         let params = &self.spec.params;
-        let by_ratio = params.max_sim.ann_ratio.unwrap_or(ANN_RATIO_DEFAULT) * k as f32;
-        let whole = (by_ratio as usize).max(params.ef.unwrap_or(NEIGHBOURS_DEFAULT));
+        let whole = params.max_sim_neighbours(k);
         let mut neighbours = beam::part(whole, self.share).max(NEIGHBOURS_MIN).min(whole);
         let fixed = params.max_sim.candidates;
         let fixed = fixed.map(|whole| beam::part(whole, self.share).min(whole));
@@ -236,7 +243,7 @@ impl ListSearch<'_> {
         index: &VectorIndex,
         query: &ListQuery,
         neighbours: usize,
-    ) -> Result<Vec<u32>, SegmentError> {
+    ) -> Result<Vec<RankedRow>, SegmentError> {
         let mut matches: AHashMap<u32, Matches> = AHashMap::new();
         let mut farthest = f32::NEG_INFINITY;
         all(query.vectors().iter().enumerate().map(|(at, vector)| {
@@ -253,11 +260,14 @@ impl ListSearch<'_> {
             }
             Ok(())
         }))?;
-        // By how much a row is nearer than one without any neighbour.
-        let gain = |(row, of): (u32, Matches)| (row, of.count * farthest - of.distances);
-        let mut ranked: Vec<(u32, f32)> = matches.into_iter().map(gain).collect();
-        ranked.sort_unstable_by(|a, b| b.1.total_cmp(&a.1).then(a.0.cmp(&b.0)));
-        Ok(ranked.into_iter().map(|(row, _)| row).collect())
+        let rank = |(row, of): (u32, Matches)| RankedRow {
+            row,
+            matches: of.count,
+            gain: of.count * farthest - of.distances,
+        };
+        let mut ranked: Vec<RankedRow> = matches.into_iter().map(rank).collect();
+        ranked.sort_unstable_by(|a, b| b.gain.total_cmp(&a.gain).then(a.row.cmp(&b.row)));
+        Ok(ranked)
     }
 
     /// About `count` allowed vectors near this one, with estimated distances, nearest first.
@@ -307,7 +317,7 @@ impl ListSearch<'_> {
     fn settled(
         &self,
         query: &ListQuery,
-        ranked: &[u32],
+        ranked: &[RankedRow],
         first: usize,
     ) -> Result<Option<Vec<Neighbor>>, SegmentError> {
         let mut hits = Vec::new();
@@ -315,22 +325,33 @@ impl ListSearch<'_> {
         let mut wanted = first.min(ranked.len());
         // A segment that turns out to have more than `counted` hits is searched again.
         let counted = beam::part(self.spec.top_k, self.share) + 1;
-        let mut late = 0;
+        let mut places = Vec::new();
         while done < wanted {
             hits.extend(self.scored(query, &ranked[done..wanted])?);
             hits = nearest_of(hits, self.spec.top_k);
             done = wanted;
             let rows: AHashSet<u32> = hits.iter().take(counted).map(|hit| hit.row).collect();
-            let places: Vec<usize> = (0..done).filter(|at| rows.contains(&ranked[*at])).collect();
-            late = places.iter().filter(|at| 2 * **at >= ranked.len()).count();
+            places = (0..done)
+                .filter(|at| rows.contains(&ranked[*at].row))
+                .collect();
             let last = places.last().map_or(0, |last| last + 1);
             wanted = (SETTLED_DIVISOR * last).min(ranked.len());
         }
-        Ok((LATE_DIVISOR * late <= hits.len().min(counted)).then_some(hits))
+        let late = places.iter().filter(|at| 2 * **at >= ranked.len()).count();
+        let matches: f32 = places.iter().map(|at| ranked[*at].matches).sum();
+        let matches_min = MATCHES_MIN.min(query.vectors().len() as f32 / 2.0);
+        let is_ranked_well =
+            LATE_DIVISOR * late <= places.len() && matches >= matches_min * places.len() as f32;
+        Ok(is_ranked_well.then_some(hits))
     }
 
     /// The nearest of these rows, with exact distances.
-    fn scored(&self, query: &ListQuery, rows: &[u32]) -> Result<Vec<Neighbor>, SegmentError> {
+    fn scored(
+        &self,
+        query: &ListQuery,
+        ranked: &[RankedRow],
+    ) -> Result<Vec<Neighbor>, SegmentError> {
+        let rows: &Vec<u32> = &ranked.iter().map(|it| it.row).collect();
         let column = &self.column;
         let positions = column.elements(rows).flatten().map(|at| at as u32);
         column.vectors.prefetch(positions, self.prefetch);

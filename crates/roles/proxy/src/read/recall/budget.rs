@@ -1,107 +1,64 @@
-//! Chooses the queries that are repeated, within a share of the time that searches take.
+//! Chooses the queries that are sampled, and limits what samples cost.
 
 use std::time::Duration;
 
-/// The share of the time of searches that may be spent on repeating them.
-const SHARE: f64 = 0.015;
-/// Nothing is repeated before this number of queries: so few samples would say nothing.
-const QUERIES_MIN: usize = 256;
-/// At most one in this many queries is repeated.
-const SPACING: usize = 32;
-/// The most queries of one search that are repeated to measure recall.
-const BATCH_MAX: usize = 16;
-/// The number of samples that are exempt from the budget, at the start and after each correction.
-const FREE_SAMPLES: usize = 32;
+/// The share of the time of searches that is spent on the usual samples.
+const SHARE: f64 = 0.03;
+/// The usual samples are taken from at most one in this many queries.
+const SPACING: f32 = 32.0;
+/// Unspent time is saved for at most this many samples.
+const SAVED_MAX: f64 = 16.0;
+/// The most extra samples in a row. That is enough to learn about three kinds of queries.
+const EXTRA_MAX: f32 = 1_500.0;
+/// Over a long time, at most one in this many queries is an extra sample, however often they change.
+const QUERIES_PER_EXTRA: f32 = 32.0;
 
 /// The sampling budget of one class of searches.
 #[derive(Default)]
 pub(super) struct Budget {
-    queries: usize,
-    /// The query count at which samples were last chosen.
-    chosen_at: usize,
-    samples: usize,
-    /// The sample count at which the latest free samples began.
-    hurried_at: usize,
-    /// The unspent time budget, in seconds.
+    /// The unspent time, in seconds.
     credit: f64,
-    /// Seconds that the last sample took.
-    cost: f64,
-    is_busy: bool,
+    /// Seconds that the last sample took. `None` before the first.
+    cost: Option<f64>,
+    /// The extra samples that later queries have not made up for yet.
+    extra: f32,
+    /// The state of Knuth's linear congruential generator.
+    random: u64,
 }
 
 impl Budget {
-    /// Counts a search, and returns the positions of its queries to repeat. If there are any, [`Self::pay`]
-    /// or [`Self::discard`] must follow.
-    pub(super) fn choose(&mut self, queries: usize, took: Duration) -> Vec<usize> {
-        // Exclude this search's own time, or slow queries would be chosen more often than others.
-        let earned = (self.credit / self.cost.max(1e-6)) as usize;
-        self.credit =
-            (self.credit + SHARE * took.as_secs_f64()).min(BATCH_MAX as f64 * self.cost.max(1e-6));
-        self.queries += queries;
-        if self.is_busy || self.queries < QUERIES_MIN {
-            return Vec::new();
+    /// Adds the share of a search that took this long.
+    pub(super) fn earn(&mut self, took: Duration) {
+        let credit_max = SAVED_MAX * self.cost.unwrap_or(0.0);
+        self.credit = (self.credit + SHARE * took.as_secs_f64()).min(credit_max);
+    }
+
+    /// Whether to sample a query. `spacing` asks for an extra sample from one in that many queries.
+    ///
+    /// The choice is random, because every n-th query might always be from the same application.
+    pub(super) fn choose(&mut self, spacing: Option<f32>) -> bool {
+        self.random = self
+            .random
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1);
+        let draw = (self.random >> 40) as f32 / (1 << 24) as f32;
+        self.extra = (self.extra - 1.0 / QUERIES_PER_EXTRA).max(0.0);
+        if self.extra < EXTRA_MAX && spacing.is_some_and(|spacing| draw * spacing < 1.0) {
+            self.extra += 1.0;
+            return true;
         }
-        let due = (self.queries - self.chosen_at) / SPACING;
-        let count = earned
-            .max(self.free_left())
-            .min(due)
-            .min(queries)
-            .min(BATCH_MAX);
-        if count > 0 {
-            self.chosen_at = self.queries;
-            self.is_busy = true;
-        }
-        (0..count)
-            .map(|i| (self.samples + i * queries / count) % queries)
-            .collect()
+        let Some(cost) = self
+            .cost
+            .filter(|cost| self.credit >= *cost && draw * SPACING < 1.0)
+        else {
+            return false;
+        };
+        self.credit -= cost;
+        true
     }
 
-    /// Charges the time that the last chosen samples took to the budget.
-    pub(super) fn pay(&mut self, samples: usize, took: Duration) {
-        self.cost = took.as_secs_f64() / samples as f64;
-        self.credit -= self.cost * samples.saturating_sub(self.free_left()) as f64;
-        self.samples += samples;
-        self.is_busy = false;
-    }
-
-    /// Forgets the last chosen samples, so that others are taken in their place.
-    pub(super) fn discard(&mut self) {
-        self.is_busy = false;
-    }
-
-    /// Takes the next samples soon, to see whether a correction was enough.
-    pub(super) fn hurry(&mut self) {
-        self.hurried_at = self.samples;
-    }
-
-    fn free_left(&self) -> usize {
-        (self.hurried_at + FREE_SAMPLES).saturating_sub(self.samples)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn samples_take_between_one_and_two_percent_of_the_time() {
-        const QUERIES: usize = 100_000;
-        const COST: usize = 10;
-        let millis = |count: usize| Duration::from_millis(count as u64);
-        for batch in [1, 100, 5_000] {
-            let mut budget = Budget::default();
-            for _ in 0..QUERIES / batch {
-                let chosen = budget.choose(batch, millis(batch));
-                assert!(chosen.iter().all(|&at| at < batch));
-                if !chosen.is_empty() {
-                    budget.pay(chosen.len(), millis(COST * chosen.len()));
-                }
-            }
-            let spent = COST * budget.samples;
-            assert!(
-                (QUERIES / 100..QUERIES / 50).contains(&spent),
-                "{batch}: {spent}"
-            );
-        }
+    /// Notes the time that one sample took.
+    pub(super) fn set_cost(&mut self, took: Duration) {
+        self.cost = Some(took.as_secs_f64());
     }
 }

@@ -1,0 +1,128 @@
+//! Which searches share an effort, and what a [level](super::curve) of effort means for their parameters.
+
+use std::ops::Bound;
+
+use holdfast_index::RecallTarget;
+use holdfast_meta::{
+    CollectionMeta,
+    property::{LOWER_EFFORT, is_on},
+};
+use holdfast_segment::{MaxSimParams, SearchParams, SearchSpec};
+use holdfast_types::{CollectionId, FieldId, IndexId};
+
+use super::curve::LEVELS;
+use crate::read::effort::usual_recall;
+
+/// A search becomes about twice as wide if it may miss this many times fewer hits.
+const MISSES_PER_LEVEL: f32 = 3.0;
+/// The least recall target of a reference search.
+const REFERENCE_RECALL_MIN: f32 = 0.98;
+
+/// The searches that the metrics show together.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Labels {
+    collection: CollectionId,
+    pub(super) field: FieldId,
+    pub(super) is_filtered: bool,
+    /// Whether the searches set their effort themselves, as with `ef` or `nprobe`.
+    pub(super) is_fixed: bool,
+}
+
+/// Searches that are measured together. Classes with the same labels are adjacent in their order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Class {
+    pub(super) labels: Labels,
+    index: Option<IndexId>,
+    /// The bits of the recall target.
+    target: u32,
+    /// The base-2 logarithm of the number of hits.
+    hits: u32,
+    has_radius: bool,
+    pub(super) is_max_sim: bool,
+    /// Whether the effort may fall below the calibrated one.
+    pub(super) may_lower: bool,
+}
+
+impl Class {
+    /// The class of a search. `None` if it is exact, or its indexes have no recall target.
+    pub(super) fn of(meta: &CollectionMeta, spec: &SearchSpec) -> Option<Self> {
+        let params = &spec.params;
+        let is_max_sim = spec.metric.is_max_sim();
+        let target = params
+            .recall
+            .or_else(|| is_max_sim.then(|| usual_recall(meta)));
+        let target = target.filter(|_| !params.exact)?;
+        let is_fixed = params.ef.or(params.nprobe).is_some()
+            || (is_max_sim && params.max_sim != MaxSimParams::default());
+        let is_allowed = meta.properties.get(LOWER_EFFORT).is_none_or(|it| is_on(it));
+        Some(Self {
+            labels: Labels {
+                collection: meta.id,
+                field: spec.field,
+                is_filtered: spec.filter.is_some(),
+                is_fixed,
+            },
+            index: meta.indexes_on(spec.field).next().map(|index| index.id),
+            target: target.to_bits(),
+            hits: spec.top_k.max(1).ilog2(),
+            has_radius: spec.within.to != Bound::Unbounded,
+            is_max_sim,
+            // The default effort of `MAX_SIM` is not calibrated, so it has no caution to give up.
+            may_lower: is_allowed && !is_fixed && !is_max_sim,
+        })
+    }
+
+    pub(super) fn target(&self) -> f32 {
+        f32::from_bits(self.target)
+    }
+
+    /// The parameters of a search for `limit` hits at a level. They replace an effort that was `asked` for.
+    ///
+    /// More than the calibrated effort is sent as a higher target or `ef`. That also widens what the
+    /// effort does not: the margins of scans, and the choice of segments in a large shard.
+    pub(super) fn params_at(&self, level: f32, asked: SearchParams, limit: usize) -> SearchParams {
+        let mut params = SearchParams {
+            ef: None,
+            nprobe: None,
+            max_sim: MaxSimParams::default(),
+            ..asked
+        };
+        if level < 0.0 {
+            params.effort = Some(level.exp2());
+        } else if !self.is_max_sim {
+            params.recall = Some(self.recall_at(level));
+        } else if level >= *LEVELS.end() as f32 {
+            params.exact = true;
+        } else if level > 0.0 {
+            params.ef = Some((params.max_sim_neighbours(limit) as f32 * level.exp2()) as usize);
+        }
+        params
+    }
+
+    /// The level of the search with which answers that were found at `level` are compared. An exact
+    /// search would read all vectors.
+    pub(super) fn reference_level(&self, level: f32) -> i32 {
+        // Classes whose effort may fall take many samples, and need cheaper ones.
+        let margin = if self.may_lower { 2 } else { 4 };
+        let mut levels = (level.ceil() as i32 + margin).max(0)..*LEVELS.end();
+        let is_high = |level: &i32| self.recall_at(*level as f32) >= REFERENCE_RECALL_MIN;
+        levels.find(is_high).unwrap_or(*LEVELS.end())
+    }
+
+    /// The target that indexes get at a level of 0 or more.
+    fn recall_at(&self, level: f32) -> f32 {
+        let target = self.target();
+        if level <= 0.0 {
+            target
+        } else if level >= *LEVELS.end() as f32 {
+            RecallTarget::SCAN.max(target)
+        } else {
+            1.0 - (1.0 - target) / correction(level)
+        }
+    }
+}
+
+/// How many times fewer hits than the target allows indexes may miss at a level.
+pub(super) fn correction(level: f32) -> f32 {
+    MISSES_PER_LEVEL.powf(level.max(0.0))
+}
