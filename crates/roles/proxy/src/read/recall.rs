@@ -94,8 +94,10 @@ impl RecallMonitor {
             all.retain(|_, state| state.lock().searched_at > median);
         }
         let neighbours = [all.range(..class).next_back(), all.range(class..).next()];
-        let mut neighbours = neighbours.into_iter().flatten();
-        let sibling = neighbours.find(|(other, _)| other.labels == class.labels);
+        let sibling = neighbours
+            .into_iter()
+            .flatten()
+            .find(|(other, _)| other.labels == class.labels);
         let measured = sibling.map(|(_, state)| Arc::clone(&state.lock().measured));
         Arc::clone(all.entry(class).or_insert_with(|| {
             Arc::new(Mutex::new(State {

@@ -239,9 +239,8 @@ impl Batch {
 
 /// The share of `hits` that are in segments which were searched by a graph or by IVF lists.
 fn indexed_share(hits: &[Hit], work: &[SearchWork]) -> f32 {
-    let indexed = work
-        .iter()
-        .filter(|it| matches!(it.method, Method::Graph | Method::IvfLists));
+    let names = [Method::Graph, Method::IvfLists].map(Method::name);
+    let indexed = work.iter().filter(|it| names.contains(&it.method.name()));
     let indexed: HashSet<_> = indexed.map(|it| it.segment).collect();
     let is_indexed =
         |hit: &&Hit| hit.row.holder == Holder::QueryNode && indexed.contains(&hit.row.segment);
