@@ -116,3 +116,23 @@ fn an_older_file_serves_and_gets_the_rules_that_a_new_one_has() {
     old.calibrate(data, cancel).unwrap();
     assert_eq!(distances_in(&old), distances_in(&new));
 }
+
+#[test]
+fn less_effort_narrows_every_rule_but_that_of_an_explicit_scan() {
+    let rule = |recall, effort| {
+        let target = RecallTarget {
+            effort,
+            ..RecallTarget::new(recall, 10)
+        };
+        Calibration::cautious().rule(target, 10)
+    };
+    let (full, eighth) = (rule(0.99, 1.0), rule(0.99, 0.125));
+    assert_eq!(full.typical_width(), 8 * eighth.typical_width());
+    assert_eq!(full.first_step(), eighth.first_step() + step_of(8));
+    assert!(eighth.confidence < full.confidence - 1.0);
+    assert_eq!(rule(0.99, 1e-9).typical_width(), 1);
+    assert_eq!(
+        rule(RecallTarget::SCAN, 0.125),
+        rule(RecallTarget::SCAN, 1.0)
+    );
+}
