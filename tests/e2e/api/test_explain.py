@@ -7,7 +7,6 @@ import numpy as np
 import pytest
 from indexes import wait_for_indexes
 from pymilvus import DataType, MilvusClient
-from server import wait_until
 
 
 def fill(client, name, index_type, dim=32, **params):
