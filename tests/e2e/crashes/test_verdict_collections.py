@@ -312,7 +312,8 @@ def test_a_large_import_follows_a_clock_that_went_back_by_less_than_is_noticed(n
     site.back_up("second")
     site.clock.set(0)
     bulk_import(site, range(10, 20))
-    site.lose()
+    wait_until("it is not safe", lambda: verdict(site.run)["state"] == "unsafe")
+    site.is_unsafe("second lacks the rows of the import")
 
 
 def test_a_scheduled_backup_follows_a_boot_with_a_clock_that_is_days_behind(new_site):
