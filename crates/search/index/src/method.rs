@@ -48,8 +48,8 @@ const APPROACH_SLOTS: f64 = 12.0;
 /// With a filter, a 1-bit code costs this many times as much: between reading it from the blocks that
 /// a repeated filter gets, and gathering it.
 const FILTERED_SIGNS: f64 = 1.5;
-/// For each hit, 1-bit codes leave about this share of the square root of the scanned rows.
-const KEPT_PER_HIT: f64 = 0.25;
+/// For each hit, 1-bit codes leave about this many times the square root of the scanned rows per bit.
+const KEPT_PER_HIT: f64 = 4.0;
 /// A scan of 1-bit codes takes this many times as long without a recall target, because its wider
 /// allowance leaves more rows.
 const WIDE_ALLOWANCE: f64 = 1.5;
@@ -289,7 +289,9 @@ impl SearchShape {
             SearchMethod::CodeScan => passing * per_row(CODE, SCATTERED_CODE),
             SearchMethod::SignScan => {
                 let read = (FILTERED_SIGNS * passing).min(self.rows as f64);
-                let kept = (KEPT_PER_HIT * self.limit as f64 * passing.sqrt()).min(passing);
+                let bits = bits_for(self.dim);
+                let per_hit = KEPT_PER_HIT * (passing / bits as f64).sqrt();
+                let kept = (per_hit * self.limit as f64).min(passing);
                 let allowance = match self.width {
                     BeamWidth::Fixed(_) => WIDE_ALLOWANCE,
                     BeamWidth::Expected(_) => 1.0,
@@ -298,9 +300,7 @@ impl SearchShape {
                     GraphCodes::NoGraph => SCATTERED_VECTOR,
                     _ => SCATTERED_CODE,
                 };
-                self.of(SIGN_SCAN)
-                    + allowance * read * SIGNS.at(bits_for(self.dim))
-                    + kept * self.of(compared)
+                self.of(SIGN_SCAN) + allowance * read * SIGNS.at(bits) + kept * self.of(compared)
             }
             walk => (APPROACH_SLOTS + self.slots(walk)) * self.slot(walk),
         };

@@ -14,18 +14,18 @@ const ROWS: usize = 6_000;
 const QUERIES: usize = 200;
 const K: usize = 10;
 
-/// Rows in many tight clusters, between which a graph with few links often loses its way.
+/// Rows around many centres, in a graph with few links.
 struct Clusters {
     values: Vec<f32>,
     index: HnswIndex,
 }
 
 impl Clusters {
-    fn new() -> Self {
+    fn new(spread: f32) -> Self {
         let mut rng = StdRng::seed_from_u64(3);
         let mut random = || rng.random_range(-1.0..1.0_f32);
         let centres: Vec<f32> = (0..100 * DIM).map(|_| random()).collect();
-        let value = |at| centres[at % centres.len()] + 0.3 * random();
+        let value = |at| centres[at % centres.len()] + spread * random();
         let values: Vec<f32> = (0..(ROWS + QUERIES) * DIM).map(value).collect();
         let data = &VectorData::F32 {
             dim: DIM,
@@ -43,7 +43,7 @@ impl Clusters {
     fn walk(&self, allow: AllowedRows<'_>, bound: fn(&[f32]) -> f32) -> (f32, u64) {
         let (data, queries) = self.values.split_at(ROWS * DIM);
         let data = &VectorData::F32 { dim: DIM, data };
-        let effort = HnswEffort::Recall(RecallTarget::new(0.95, K));
+        let effort = HnswEffort::Recall(RecallTarget::new(0.98, K));
         let cancel = &Cancel::new();
         let (mut found, mut wanted, mut distances) = (0, 0, 0);
         for query in queries.chunks(DIM) {
@@ -66,21 +66,33 @@ impl Clusters {
     }
 }
 
+/// No filter, and one that leaves some clusters without a row.
+fn filters(check: impl Fn(AllowedRows<'_>)) {
+    let rows = Vec::from_iter(0..ROWS);
+    let some = BitSet::from_values(&rows, |row| row % 100 < 70 && row % 3 > 0);
+    check(AllowedRows::All);
+    check(AllowedRows::Bits(&some));
+}
+
 #[test]
-fn a_bound_shortens_walks_that_cannot_beat_it_and_keeps_the_recall_of_the_others() {
-    let clusters = Clusters::new();
-    // Some clusters have no passing row.
-    let some = BitSet::from_values(&Vec::from_iter(0..ROWS), |row| {
-        row % 100 < 70 && row % 3 > 0
-    });
-    for allow in [AllowedRows::All, AllowedRows::Bits(&some)] {
+fn a_bound_shortens_the_walks_that_cannot_beat_it() {
+    let clusters = Clusters::new(1.0);
+    filters(|allow| {
         let (_, unbounded) = clusters.walk(allow, |_| f32::INFINITY);
         let (_, beaten) = clusters.walk(allow, |hits| hits[0] / 4.0);
         assert!(5 * beaten < 4 * unbounded, "{beaten} and {unbounded}");
-        // Until a walk has reached the query's cluster, all that it sees is far beyond these bounds.
-        for bound in [|hits: &[f32]| hits[0], |hits: &[f32]| hits[K - 1]] {
-            let (recall, _) = clusters.walk(allow, bound);
-            assert!(recall >= 0.94, "{recall}");
-        }
+    });
+}
+
+/// Until a walk has reached the query's cluster, all that it sees is far beyond the bound.
+#[test]
+fn a_bound_does_not_end_a_walk_that_has_not_arrived() {
+    for clusters in [0.3, 1.0].map(Clusters::new) {
+        filters(|allow| {
+            for bound in [|hits: &[f32]| hits[0], |hits: &[f32]| hits[K - 1]] {
+                let (recall, _) = clusters.walk(allow, bound);
+                assert!(recall >= 0.97, "{recall}");
+            }
+        });
     }
 }

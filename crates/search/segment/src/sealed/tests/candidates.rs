@@ -135,7 +135,7 @@ fn segments_share_the_hits_unless_one_has_them_all() {
     let schema = dense();
     let v = schema.field("v").unwrap();
     // Smaller segments would be scanned.
-    let count = 5_000;
+    let count = 6_000;
     let segments = segments_of(count, &schema, Metric::L2);
     let ordinary = &segments[..segments.len() - 1];
     let mut shared = search_spec(v, Metric::L2, 10);
