@@ -92,6 +92,10 @@ drill-bench *flags:
 bench-index *flags:
     python3 benches/ann/run.py {{flags}}
 
+# Check that graph searches choose a method that is nearly the fastest: just bench-methods [FILE.npy METRIC]
+bench-methods *sets:
+    cargo bench -p holdfast-index --bench methods -- {{sets}}
+
 # Measure full-text search beside tantivy: just bench-text --documents 500000
 bench-text *flags:
     cargo run --release --manifest-path benches/text/Cargo.toml --target-dir target/text -- {{flags}}

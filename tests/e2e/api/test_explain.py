@@ -7,7 +7,6 @@ import numpy as np
 import pytest
 from indexes import wait_for_indexes
 from pymilvus import DataType, MilvusClient
-from server import wait_until
 
 
 def fill(client, name, index_type, dim=32, **params):
@@ -31,19 +30,19 @@ def test_a_search_says_what_it_did_in_each_segment(client, name):
 
     def explain(text):
         asked = {"filter": text, "limit": 3, "output_fields": ["v"]}
-        hits = client.search(name, [vectors[7]], search_params={"params": {"ef": 64, "explain": True}}, **asked)[0]
-        plain = client.search(name, [vectors[7]], search_params={"params": {"ef": 64}}, **asked)[0]
+        hits = client.search(name, [vectors[7]], search_params={"params": {"ef": 32, "explain": True}}, **asked)[0]
+        plain = client.search(name, [vectors[7]], search_params={"params": {"ef": 32}}, **asked)[0]
         assert [(h["id"], h["entity"]["v"]) for h in hits] == [(h["id"], h["entity"]["v"]) for h in plain]
         assert "$explain" not in plain[0]["entity"]
         assert hits[1]["entity"]["$explain"] is None
         return {work["state"]: work for work in hits[0]["entity"]["$explain"]}
 
     for text, sealed, growing in (
-        ("", ("graph", 6_000), ("exact scan", 20)),
-        ("id % 10 == 0", ("code scan", 600), ("exact scan", 2)),
-        ("id < 50", ("exact scan", 50), ("skipped", 0)),
+        ("", ("graph", "8-bit codes", 6_000), ("exact scan", None, 20)),
+        ("id % 10 == 0", ("code scan", "8-bit codes", 600), ("exact scan", None, 2)),
+        ("id < 50", ("exact scan", None, 50), ("skipped", None, 0)),
     ):
-        found = {state: (w["rows"], w["method"], w["rows_passed"]) for state, w in explain(text).items()}
+        found = {state: (w["rows"], w["method"], w["variant"], w["rows_passed"]) for state, w in explain(text).items()}
         assert found == {"sealed": (6_000, *sealed), "growing": (20, *growing)}, text
     work = explain("")
     assert 64 < work["sealed"]["distances"] < 6_000
@@ -68,7 +67,7 @@ def test_other_index_types_name_the_graph_that_serves_them_and_keep_their_effort
         hits = client.search(name, [vectors[7]], search_params={"params": params | {"explain": True}})[0]
         return hits[0]["entity"]["$explain"][0]["distances"]
 
-    assert distances(**{effort: 200}) > 1.5 * distances(ef=64)
+    assert distances(**{effort: 200}) > 1.5 * distances(ef=16)
 
 
 @pytest.fixture

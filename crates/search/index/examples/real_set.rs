@@ -5,10 +5,12 @@
 //! QUERIES float32 rows. Rows are converted to f32 and normalised. The ground truth is computed by
 //! exact search.
 
-use std::{fs, hint::black_box, path::Path, time::Instant};
+#[path = "../benches/methods/npy.rs"]
+mod npy;
+
+use std::{hint::black_box, path::Path, time::Instant};
 
 use bytes::Bytes;
-use half::f16;
 use holdfast_index::{
     AllowedRows, BitSet, Cancel, DistanceRange, HnswIndex, HnswParams, QueryVector, VectorData,
     build_hnsw, flat_search,
@@ -18,40 +20,9 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 
 const K: usize = 10;
 
-/// Rows of a two-dimensional little-endian float array, normalised.
+/// The rows of a file, normalised.
 fn read_npy(path: &Path) -> (Vec<f32>, usize) {
-    let bytes = fs::read(path).expect("the file can be read");
-    assert_eq!(&bytes[..6], b"\x93NUMPY", "not an npy file");
-    assert_eq!(bytes[6], 1, "npy version 1");
-    let header_end = 10 + usize::from(u16::from_le_bytes([bytes[8], bytes[9]]));
-    let header = std::str::from_utf8(&bytes[10..header_end]).expect("the header is text");
-    let shape = header
-        .split('(')
-        .nth(1)
-        .and_then(|s| s.split(')').next())
-        .expect("the header has a shape");
-    let dim = shape
-        .split(',')
-        .nth(1)
-        .expect("the array has two dimensions")
-        .trim()
-        .parse()
-        .expect("the dimension is a number");
-    let body = &bytes[header_end..];
-    let mut data: Vec<f32> = if header.contains("<f2") {
-        body.as_chunks::<2>()
-            .0
-            .iter()
-            .map(|b| f16::from_le_bytes(*b).to_f32())
-            .collect()
-    } else {
-        assert!(header.contains("<f4"), "float16 or float32");
-        body.as_chunks::<4>()
-            .0
-            .iter()
-            .map(|b| f32::from_le_bytes(*b))
-            .collect()
-    };
+    let (mut data, dim) = npy::read(path);
     for row in data.chunks_mut(dim) {
         let norm = row.iter().map(|x| x * x).sum::<f32>().sqrt();
         row.iter_mut().for_each(|x| *x /= norm);

@@ -11,7 +11,7 @@
 //! | [`blocks`]      | the fast layout: 1-bit codes of neighbours, next to each other             |
 //! | [`index`]       | opens the file and validates it                                            |
 //! | [`checks`]      | checks the order of nodes and the upper levels                             |
-//! | [`search`]      | one search: chooses between walks and a scan                               |
+//! | [`search`]      | one search, by the method that was chosen                                  |
 //! | [`code_scan`]   | scans that rule out rows by their codes                                    |
 //! | [`beyond`]      | searches in a range with a lower bound                                     |
 //! | [`rescore`]     | compares candidates exactly                                                |

@@ -13,6 +13,7 @@
 //! | [`sign_scan`] | the scan that rules out rows by 1-bit codes |
 //! | `selection` | the nearest rows that a scan has found       |
 //! | [`max_sim`] | exact distances between lists of vectors     |
+//! | [`method`]  | chooses between a walk and a scan            |
 //! | [`hnsw`]    | the graph index over dense vectors           |
 //! | [`ivf`]     | the IVF index over dense vectors       |
 //! | [`calibration`] | how far a search must go for a recall    |
@@ -39,6 +40,7 @@ pub mod hnsw;
 pub mod ivf;
 mod kernel;
 pub mod max_sim;
+pub mod method;
 pub mod ranges;
 mod rotation;
 mod rows;
@@ -63,6 +65,7 @@ pub use hnsw::{
 pub use ivf::{IvfIndex, IvfParams, IvfSearch, build_ivf, calibrate_ivf};
 pub use kernel::with_wide_vectors;
 pub use max_sim::ListQuery;
+pub use method::{Choice, Forced, ScanShape, is_too_small_for_index};
 pub use ranges::{FileBlock, MissingBlocks, RangedFile, ReadError, read_unverified};
 pub use rtree::{RTreeIndex, build_rtree};
 pub use scalar::{RowLists, ScalarIndex, ScalarIndexKind, build_scalar};
@@ -70,7 +73,7 @@ pub use search::{
     Cancel, Cancelled, DistanceRange, MemorySource, Neighbor, SearchMethod, SearchStats,
     SpareMemory, SparePriority,
 };
-pub use sign_scan::{ScanShape, ScannedColumn, SignCodes, SignEncoder, SignScan, has_sign_codes};
+pub use sign_scan::{ScannedColumn, SignCodes, SignEncoder, SignScan, has_sign_codes};
 pub use sparse::{
     SparseIndex, SparseScoring, SparseValues, TermStatistics, build_sparse, flat_sparse_search,
     flat_term_statistics, sparse_build_memory,

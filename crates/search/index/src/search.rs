@@ -48,14 +48,33 @@ impl Eq for Neighbor {}
 /// How a search found its hits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SearchMethod {
-    /// By a walk over the graph.
-    Graph,
+    /// By a walk over the graph that ranks rows by their 1-bit codes.
+    RankedWalk,
+    /// By a walk that screens rows by their 1-bit codes, and ranks them by their 8-bit codes.
+    ScreenedWalk,
+    /// By a walk that compares 8-bit codes.
+    CodeWalk,
+    /// By a walk that compares vectors, in a graph without codes.
+    VectorWalk,
     /// By estimates for the rows of the nearest lists, and by comparing the nearest of them exactly.
     IvfLists,
-    /// By comparing the codes of all allowed rows, and the nearest of them exactly.
+    /// By estimates from the 1-bit codes of all allowed rows, and by comparing the nearest of them.
+    SignScan,
+    /// By comparing the 8-bit codes of all allowed rows, and the nearest of them exactly.
     CodeScan,
     /// By comparing all allowed rows exactly.
     ExactScan,
+}
+
+impl SearchMethod {
+    /// Whether the method follows the links of a graph.
+    #[must_use]
+    pub fn is_walk(self) -> bool {
+        matches!(
+            self,
+            Self::RankedWalk | Self::ScreenedWalk | Self::CodeWalk | Self::VectorWalk
+        )
+    }
 }
 
 /// What a search did.

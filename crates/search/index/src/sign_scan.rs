@@ -14,37 +14,46 @@
 //! | [`blocks`]    | a copy of the codes that scans ask for, in blocks                    |
 //! | [`estimated`] | the least distances of all allowed rows                              |
 //! | [`survivors`] | compares rows until all others are ruled out                         |
-//! | [`cost`]      | when 1-bit codes save time, and what a scan costs                    |
 
 mod blocks;
 mod codes;
-mod cost;
 mod encoder;
 mod estimated;
 mod survivors;
 #[cfg(test)]
 pub(crate) mod tests;
 
-use std::{ops::Bound, sync::Arc};
-
-pub use self::{
-    codes::SignCodes,
-    cost::{ScanShape, has_sign_codes},
-    encoder::SignEncoder,
+use std::{
+    ops::{Bound, RangeInclusive},
+    sync::Arc,
 };
+
+use holdfast_types::VectorType;
+
+pub use self::{codes::SignCodes, encoder::SignEncoder};
 pub(crate) use self::{
-    encoder::deviations,
+    encoder::{CENTRE_SAMPLE, bits_for, deviations},
     survivors::{Comparer, Wanted, survivors},
 };
 use crate::{
     allow::AllowedRows,
     estimates::exact_distances,
+    kernel::lookup::BITS_MAX,
     search::{Cancel, Cancelled, DistanceRange, Neighbor},
     vectors::{QueryVector, VectorData},
 };
 
 /// Rows compared between two checks of the cancel flag.
 const ROWS_PER_POLL: usize = 1024;
+
+/// The dimensions that 1-bit codes serve. Below them, a code has a third of the bytes of its vector or more.
+pub(crate) const SIGN_DIMS: RangeInclusive<usize> = 64..=BITS_MAX;
+
+/// Whether vectors of this type and dimension can have 1-bit codes.
+#[must_use]
+pub fn has_sign_codes(data_type: VectorType, dim: usize) -> bool {
+    !matches!(data_type, VectorType::Binary | VectorType::Sparse) && SIGN_DIMS.contains(&dim)
+}
 
 /// One of the columns that a scan goes through.
 #[derive(Clone, Copy)]

@@ -32,14 +32,14 @@ impl BestHits {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use holdfast_index::{DistanceRange, QueryVector};
     use holdfast_segment::{Holder, RowRef, SearchParams};
     use holdfast_types::{FieldId, Metric, Pk, RowIdx, SegmentId, Timestamp};
 
     use super::*;
 
-    fn spec(queries: usize, top_k: usize) -> SearchSpec {
+    pub(crate) fn spec(queries: usize, top_k: usize) -> SearchSpec {
         SearchSpec {
             field: FieldId(101),
             metric: Metric::L2,
@@ -55,7 +55,7 @@ mod tests {
         }
     }
 
-    fn hit(key: i64, distance: f32) -> Hit {
+    pub(crate) fn hit(key: i64, distance: f32) -> Hit {
         Hit {
             distance,
             pk: Pk::Int(key),

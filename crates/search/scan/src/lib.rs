@@ -9,6 +9,7 @@
 //! | [`best_hits`]  | the best hits so far                                                       |
 //! | [`fan_out`]    | runs reads over many segments, and merges their results                    |
 //! | [`search`](mod@search) | searches many segments, with one exact comparison for the sealed ones |
+//! | [`waves`]      | the order in which a search visits its segments                            |
 //! | [`centroids`]  | reads the centroids of a segment                                           |
 //! | [`namespace`]  | narrows sealed segments to the rows of one namespace                       |
 //! | [`key_scope`]  | rules segments out by the range of their keys                              |
@@ -35,6 +36,7 @@ mod readable;
 mod search;
 mod segment_size;
 mod summarize;
+mod waves;
 
 pub use centroids::read_centroids;
 pub use deletes::DeletesAt;

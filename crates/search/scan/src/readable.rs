@@ -5,8 +5,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use arrow_array::RecordBatch;
 use holdfast_index::{Cancel, TermStatistics};
 use holdfast_segment::{
-    FoundRow, GrowingSegment, Hit, MatchingRows, QuerySpec, SealedSegment, SearchSpec, SearchWork,
-    SegmentError, SummaryQuery, TermSpec,
+    Bounds, FoundRow, GrowingSegment, Hit, MatchingRows, QuerySpec, SealedSegment, SearchSpec,
+    SearchWork, SegmentError, SummaryQuery, TermSpec,
 };
 use holdfast_storage::Prefetcher;
 use holdfast_types::{Failure, FieldId, RowIdx};
@@ -15,13 +15,15 @@ use crate::check_intact;
 
 /// A segment, growing or sealed.
 pub trait Readable: Send + Sync + 'static {
-    /// The best hits of each query vector, and the work that it took.
+    /// The best hits of each query vector, and the work that it took. Rows beyond `bounds` may be
+    /// left out.
     ///
     /// # Errors
     /// `DeadlineExceeded` when cancelled, or any error of the segment.
     fn search(
         &self,
         spec: &SearchSpec,
+        bounds: &Bounds,
         cancel: &Cancel,
     ) -> Result<(Vec<Vec<Hit>>, SearchWork), Failure>;
     /// About how many vector elements a search compares, if that is known in advance.
@@ -64,16 +66,17 @@ pub trait Readable: Send + Sync + 'static {
 }
 
 macro_rules! readable {
-    ($segment:ty, $checked:expr $(, $more:item)?) => {
+    ($segment:ty, $checked:expr, $search:expr $(, $more:item)?) => {
         impl Readable for $segment {
             $($more)?
 
             fn search(
                 &self,
                 spec: &SearchSpec,
+                bounds: &Bounds,
                 cancel: &Cancel,
             ) -> Result<(Vec<Vec<Hit>>, SearchWork), Failure> {
-                $checked(self, || <$segment>::search_explained(self, spec, cancel))
+                $checked(self, || $search(self, spec, bounds, cancel))
             }
 
             fn search_cost(&self, spec: &SearchSpec) -> Option<u64> {
@@ -119,14 +122,25 @@ macro_rules! readable {
     };
 }
 
-readable!(GrowingSegment, read_memory);
+readable!(GrowingSegment, read_memory, GrowingSegment::search_bounded);
 readable!(
     SealedSegment,
     read_files,
+    search_sealed,
     fn sealed(&self) -> Option<&SealedSegment> {
         Some(self)
     }
 );
+
+fn search_sealed(
+    segment: &SealedSegment,
+    spec: &SearchSpec,
+    _: &Bounds,
+    cancel: &Cancel,
+) -> Result<(Vec<Vec<Hit>>, SearchWork), SegmentError> {
+    let prefetcher = Prefetcher::default();
+    segment.search_prefetching(spec, &|ranges| prefetcher.prefetch(ranges), cancel)
+}
 
 fn read_memory<T>(
     _: &GrowingSegment,

@@ -1,17 +1,18 @@
 //! Searches many segments.
 //!
-//! Sealed segments return only candidates. The thread that finishes the last segment rescores the
+//! Segments are visited in [waves](crate::waves). Sealed segments return only candidates. The thread that finishes the last segment rescores the
 //! best candidates of all segments, and asks the kernel to prefetch their vectors together.
 
-use std::{sync::Arc, time::Instant};
+use std::{iter::repeat_n, sync::Arc, time::Instant};
 
-use holdfast_index::{BATCH_QUERIES, Cancel, QueryVector};
+use futures::future::try_join_all;
+use holdfast_index::{BATCH_QUERIES, Cancel};
 use holdfast_runtime::CpuPool;
 use holdfast_segment::{
     Bounds, Candidates, Hit, SealedSegment, SearchSpec, SearchWork, best_of_candidates,
 };
 use holdfast_storage::Prefetcher;
-use holdfast_types::Failure;
+use holdfast_types::{Code, Failure};
 use parking_lot::Mutex;
 
 use crate::{
@@ -21,6 +22,7 @@ use crate::{
     memory::within_budget,
     ranges,
     readable::{read_files, read_files_of},
+    waves::{self, WaveBounds},
 };
 
 /// A search of at least this many query vectors is divided among the pool's threads.
@@ -41,21 +43,61 @@ const WAITING_CANDIDATES_MAX: usize = 1 << 18;
 /// Dropping the future stops the search soon.
 pub async fn search<S: Readable>(
     pool: &CpuPool,
-    mut segments: Vec<Arc<S>>,
+    segments: Vec<Arc<S>>,
     spec: &Arc<SearchSpec>,
 ) -> Result<Vec<Vec<Hit>>, Failure> {
-    // Count rows before pruning segments, so that plans do not depend on which value ranges are
-    // already known.
+    // Count rows and form waves before pruning segments, so that neither depends on which value
+    // ranges are already known.
     let sealed = segments.iter().filter_map(|segment| segment.sealed());
     let rows: usize = sealed.map(|it| it.len() - it.deleted()).sum();
+    let mut waves = waves::of(segments, spec);
     // An explanation lists the segments that are skipped.
     if let (Some(filter), None) = (&spec.filter, &spec.explain) {
-        segments.retain(|segment| !segment.sealed().is_some_and(|s| s.is_ruled_out(filter)));
+        for wave in &mut waves {
+            wave.retain(|segment| !segment.sealed().is_some_and(|s| s.is_ruled_out(filter)));
+        }
     }
-    if segments.is_empty() {
+    waves.retain(|wave| !wave.is_empty());
+    if waves.is_empty() {
         return Ok(vec![Vec::new(); spec.queries.len()]);
     }
+    let mut answers = search_waves(pool, &waves, spec, rows).await?;
+    for (at, answer) in answers.iter_mut().enumerate() {
+        if answer.is_none() {
+            // A single wave has no bounds.
+            let (all, alone) = ([waves.concat()], Arc::new(spec.with_queries(at..at + 1)));
+            let again = Box::pin(search_waves(pool, &all, &alone, rows));
+            *answer = again.await?.pop().flatten();
+        }
+    }
+    let unconfirmed = || Failure::new(Code::Internal, "a search without bounds has no answer");
+    let answers = answers.into_iter();
+    answers.map(|it| it.ok_or_else(unconfirmed)).collect()
+}
+
+/// The hits of each query vector; `None` if they do not [confirm](Bounds::is_confirmed) its bound.
+pub(crate) type Answers = Vec<Option<Vec<Hit>>>;
+
+/// Keeps the lists of hits that confirm their bounds.
+pub(crate) fn confirmed(lists: Vec<Vec<Hit>>, bounds: &Bounds, spec: &SearchSpec) -> Answers {
+    let lists = lists.into_iter().enumerate();
+    let check =
+        |(at, hits): (usize, Vec<Hit>)| bounds.is_confirmed(at, &hits, spec).then_some(hits);
+    lists.map(check).collect()
+}
+
+/// Searches one wave after the other. `rows` is the number of rows in the sealed segments.
+async fn search_waves<S: Readable>(
+    pool: &CpuPool,
+    waves: &[Vec<Arc<S>>],
+    spec: &Arc<SearchSpec>,
+    rows: usize,
+) -> Result<Answers, Failure> {
+    let segments = waves.concat();
     if let Some(segments) = ranges::if_any(segments.iter()) {
+        let numbers = waves.iter().enumerate();
+        let numbers = numbers.flat_map(|(number, wave)| repeat_n(number, wave.len()));
+        let segments = numbers.zip(segments).collect();
         return Box::pin(ranges::search(pool, segments, spec, rows)).await;
     }
     let left = prepare_filter(pool, &segments, spec).await?;
@@ -68,29 +110,29 @@ pub async fn search<S: Readable>(
         })
     });
     if left.is_some() {
-        let search = Search::new(Arc::clone(spec), segments.len(), rows);
+        let search = Search::new(Arc::clone(spec), waves, rows);
         let cancel = within_budget(pool, Cancel::new());
         let job = move || {
             for segment in segments {
                 search.add(segment, &cancel)?;
             }
-            Ok(search.best.take())
+            Ok(search.answers())
         };
         return pool.run_short(job).await?;
     }
-    let searches: Vec<Arc<Search<S>>> = slices(spec, pool.threads())
-        .into_iter()
-        .map(|slice| Arc::new(Search::new(slice, segments.len(), rows)))
-        .collect();
-    let tasks: Vec<(Arc<Search<S>>, Arc<S>)> = searches
-        .iter()
-        .flat_map(|search| segments.iter().map(|s| (Arc::clone(search), Arc::clone(s))))
-        .collect();
-    run_on_each(pool, tasks, |(search, segment), cancel| {
-        search.add(segment, cancel)
-    })
-    .await?;
-    Ok(searches.iter().flat_map(|s| s.best.take()).collect())
+    let searches = slices(spec, pool.threads()).into_iter().map(|slice| {
+        let search = Arc::new(Search::new(slice, waves, rows));
+        async move {
+            for wave in waves {
+                let search = Arc::clone(&search);
+                let add = move |segment, cancel: &Cancel| search.add(segment, cancel);
+                run_on_each(pool, wave.clone(), add).await?;
+            }
+            Ok::<_, Failure>(search.answers())
+        }
+    });
+    let answers = try_join_all(Vec::from_iter(searches)).await?;
+    Ok(answers.into_iter().flatten().collect())
 }
 
 /// Evaluates a search's filter in the sealed segments in advance, if that is cheap. The passing
@@ -136,22 +178,17 @@ fn slices(spec: &Arc<SearchSpec>, threads: usize) -> Vec<Arc<SearchSpec>> {
         many if many > 2 * BATCH_QUERIES => many.next_multiple_of(BATCH_QUERIES),
         few => few,
     };
-    spec.queries
-        .chunks(each)
-        .map(|queries: &[QueryVector]| {
-            Arc::new(SearchSpec {
-                queries: queries.into(),
-                ..SearchSpec::clone(spec)
-            })
-        })
-        .collect()
+    let slice = |start: usize| Arc::new(spec.with_queries(start..n.min(start + each)));
+    (0..n).step_by(each).map(slice).collect()
 }
 
-/// A search whose segments are added one by one, by any thread.
+/// A search whose segments are added one by one, by any thread. A wave must be complete before the
+/// next one begins.
 struct Search<S> {
     spec: Arc<SearchSpec>,
     /// Number of rows in the search's sealed segments.
     rows: usize,
+    bounds: Mutex<WaveBounds>,
     waiting: Mutex<Waiting<S>>,
     best: BestHits,
 }
@@ -165,15 +202,16 @@ struct Waiting<S> {
 }
 
 impl<S: Readable> Search<S> {
-    fn new(spec: Arc<SearchSpec>, segments: usize, rows: usize) -> Self {
+    fn new(spec: Arc<SearchSpec>, waves: &[Vec<Arc<S>>], rows: usize) -> Self {
         Self {
+            bounds: Mutex::new(WaveBounds::new(&spec, waves)),
             best: BestHits::new(spec.queries.len()),
             spec,
             rows,
             waiting: Mutex::new(Waiting {
                 segments: Vec::new(),
                 candidates: 0,
-                missing: segments,
+                missing: waves.iter().map(Vec::len).sum(),
             }),
         }
     }
@@ -183,19 +221,17 @@ impl<S: Readable> Search<S> {
         let spec = &*self.spec;
         let prefetcher = Prefetcher::default();
         let prefetch = |ranges: &mut dyn Iterator<Item = &[u8]>| prefetcher.prefetch(ranges);
+        let bounds = self.bounds.lock().current();
         let started = self.start_timing();
         let found = if let (Some(sealed), None) = (segment.sealed(), &spec.group_by) {
-            let find = || sealed.candidates(spec, self.rows, &Bounds::NONE, &prefetch, cancel);
+            let find = || sealed.candidates(spec, self.rows, &bounds, &prefetch, cancel);
             let mut candidates = read_files(sealed, find)?;
             candidates.work.time = started.map(|at| at.elapsed()).unwrap_or_default();
+            self.bounds.lock().add(|it| it.add_candidates(&candidates));
             Some((segment, candidates))
         } else {
-            let (hits, mut work) = match segment.sealed() {
-                Some(sealed) => read_files(sealed, || {
-                    sealed.search_prefetching(spec, &prefetch, cancel)
-                })?,
-                None => segment.search(spec, cancel)?,
-            };
+            let (hits, mut work) = segment.search(spec, &bounds, cancel)?;
+            self.bounds.lock().add(|it| it.add_hits(&hits));
             work.time = started.map(|at| at.elapsed()).unwrap_or_default();
             self.explain(work);
             self.best.merge(hits, spec);
@@ -221,6 +257,11 @@ impl<S: Readable> Search<S> {
             }
         }
         Ok(())
+    }
+
+    /// The result, once all segments have been added.
+    fn answers(&self) -> Answers {
+        confirmed(self.best.take(), &self.bounds.lock().current(), &self.spec)
     }
 
     /// Returns the current time if the client asked for an explanation.

@@ -19,10 +19,22 @@ pub enum Method {
     Skipped,
     /// The inverted lists of a sparse or MinHash index.
     InvertedLists,
-    /// A walk over the graph.
+    /// A walk over the graph, as reported by a node of a release that does not tell its kind.
     Graph,
+    /// A walk that ranks rows by their 1-bit codes.
+    RankedWalk,
+    /// A walk that screens rows by their 1-bit codes, and ranks them by their 8-bit codes.
+    ScreenedWalk,
+    /// A walk that compares 8-bit codes.
+    CodeWalk,
+    /// A walk that compares vectors, in a graph without codes.
+    VectorWalk,
     /// The 1-bit codes of the nearest lists of an IVF index, then the vectors of the nearest rows.
     IvfLists,
+    /// A scan of codes, as reported by a node of a release that does not tell their kind.
+    Scan,
+    /// The 1-bit codes of all passing rows, then the 8-bit codes or the vectors of the nearest.
+    SignScan,
     /// The 8-bit codes of all passing rows, then the vectors of the nearest.
     CodeScan,
     /// The vectors of all passing rows.
@@ -31,34 +43,76 @@ pub enum Method {
 
 impl Method {
     /// Every method.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 12] = [
         Self::Skipped,
         Self::InvertedLists,
         Self::Graph,
+        Self::RankedWalk,
+        Self::ScreenedWalk,
+        Self::CodeWalk,
+        Self::VectorWalk,
         Self::IvfLists,
+        Self::Scan,
+        Self::SignScan,
         Self::CodeScan,
         Self::ExactScan,
     ];
 
-    /// The name that clients see.
+    /// The name that clients see. Programs and the nodes of other releases rely on these names, so
+    /// a new method gets one of them, and a new [`Self::variant`].
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::Skipped => "skipped",
             Self::InvertedLists => "inverted lists",
-            Self::Graph => "graph",
+            Self::Graph
+            | Self::RankedWalk
+            | Self::ScreenedWalk
+            | Self::CodeWalk
+            | Self::VectorWalk => "graph",
             Self::IvfLists => "clustered lists",
-            Self::CodeScan => "code scan",
+            Self::Scan | Self::SignScan | Self::CodeScan => "code scan",
             Self::ExactScan => "exact scan",
         }
+    }
+
+    /// What tells the method from the others of its name.
+    #[must_use]
+    pub fn variant(self) -> Option<&'static str> {
+        match self {
+            Self::RankedWalk | Self::SignScan => Some("1-bit codes"),
+            Self::ScreenedWalk => Some("1-bit and 8-bit codes"),
+            Self::CodeWalk | Self::CodeScan => Some("8-bit codes"),
+            Self::VectorWalk => Some("vectors"),
+            Self::Skipped
+            | Self::InvertedLists
+            | Self::Graph
+            | Self::IvfLists
+            | Self::Scan
+            | Self::ExactScan => None,
+        }
+    }
+
+    /// The method of this name. A variant that this release does not know counts as none.
+    #[must_use]
+    pub fn named(name: &str, variant: &str) -> Option<Self> {
+        let find = |variant| {
+            let mut all = Self::ALL.into_iter();
+            all.find(|it| it.name() == name && it.variant() == variant)
+        };
+        find(Some(variant)).or_else(|| find(None))
     }
 }
 
 impl From<SearchMethod> for Method {
     fn from(method: SearchMethod) -> Self {
         match method {
-            SearchMethod::Graph => Self::Graph,
+            SearchMethod::RankedWalk => Self::RankedWalk,
+            SearchMethod::ScreenedWalk => Self::ScreenedWalk,
+            SearchMethod::CodeWalk => Self::CodeWalk,
+            SearchMethod::VectorWalk => Self::VectorWalk,
             SearchMethod::IvfLists => Self::IvfLists,
+            SearchMethod::SignScan => Self::SignScan,
             SearchMethod::CodeScan => Self::CodeScan,
             SearchMethod::ExactScan => Self::ExactScan,
         }

@@ -1,6 +1,10 @@
 //! Requests to segments, and their results.
 
-use std::{collections::BTreeSet, ops::Bound, sync::Arc};
+use std::{
+    collections::BTreeSet,
+    ops::{Bound, Range},
+    sync::Arc,
+};
 
 use arrow_array::RecordBatch;
 use bytes::Bytes;
@@ -45,6 +49,25 @@ pub struct SearchSpec {
 }
 
 impl SearchSpec {
+    /// Whether the segments of this search can use [`crate::Bounds`].
+    #[must_use]
+    pub fn shares_bounds(&self) -> bool {
+        let is_dense = !matches!(
+            self.queries.first(),
+            Some(QueryVector::Sparse(_) | QueryVector::Binary(_))
+        );
+        is_dense && self.group_by.is_none() && !self.metric.is_max_sim()
+    }
+
+    /// This search for only some of its query vectors.
+    #[must_use]
+    pub fn with_queries(&self, queries: Range<usize>) -> Self {
+        Self {
+            queries: self.queries[queries].into(),
+            ..self.clone()
+        }
+    }
+
     /// The cost of comparing this many rows with each query vector, in vector elements. `None` for
     /// searches whose cost does not follow from that.
     pub(crate) fn cost_of(&self, schema: &CollectionSchema, rows: usize) -> Option<u64> {

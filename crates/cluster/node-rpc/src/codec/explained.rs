@@ -16,6 +16,7 @@ impl WireMessage for SearchWork {
             segment: self.segment.0,
             is_growing: self.is_growing,
             method: self.method.name().to_owned(),
+            variant: self.method.variant().unwrap_or_default().to_owned(),
             rows: self.rows,
             passed: self.passed,
             distances: self.distances,
@@ -24,7 +25,7 @@ impl WireMessage for SearchWork {
     }
 
     fn from_wire(wire: pb::SearchWork) -> Result<Self, Malformed> {
-        let method = Method::ALL.into_iter().find(|m| m.name() == wire.method);
+        let method = Method::named(&wire.method, &wire.variant);
         Ok(Self {
             segment: SegmentId(wire.segment),
             is_growing: wire.is_growing,

@@ -266,11 +266,23 @@ fn hits_whose_columns_disagree_are_refused() {
 }
 
 #[test]
+fn a_method_keeps_its_name_between_releases_that_know_other_variants() {
+    for method in Method::ALL {
+        let variant = method.variant().unwrap_or_default();
+        assert_eq!(Method::named(method.name(), variant), Some(method));
+        for unknown in ["", "2-bit codes"] {
+            let read = Method::named(method.name(), unknown).unwrap();
+            assert_eq!((read.name(), read.variant()), (method.name(), None));
+        }
+    }
+}
+
+#[test]
 fn the_work_of_a_search_is_added_to_the_explanation_of_its_caller() {
     let work = SearchWork {
         segment: SegmentId(3),
         is_growing: true,
-        method: Method::ALL[0],
+        method: Method::ScreenedWalk,
         rows: 9,
         passed: 5,
         distances: 5,

@@ -37,6 +37,7 @@ fn to_json(work: &SearchWork, explanation: &Explanation) -> Value {
         "segment": work.segment.0,
         "state": if work.is_growing { "growing" } else { "sealed" },
         "method": work.method.name(),
+        "variant": work.method.variant(),
         "filter": Value::from_iter(steps),
         "rows": work.rows,
         "rows_passed": work.passed,

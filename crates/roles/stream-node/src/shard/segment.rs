@@ -12,7 +12,7 @@ use arrow_array::RecordBatch;
 use holdfast_runtime::Reservation;
 use holdfast_scan::{Cancel, Readable};
 use holdfast_segment::{
-    FoundRow, GrowingSegment, Hit, MatchingRows, Method, QuerySpec, SearchSpec, SearchWork,
+    Bounds, FoundRow, GrowingSegment, Hit, MatchingRows, Method, QuerySpec, SearchSpec, SearchWork,
     SummaryQuery, TermSpec, TermStatistics,
 };
 use holdfast_storage::SegmentEntry;
@@ -129,11 +129,12 @@ impl Readable for MemorySegment {
     fn search(
         &self,
         spec: &SearchSpec,
+        bounds: &Bounds,
         cancel: &Cancel,
     ) -> Result<(Vec<Vec<Hit>>, SearchWork), Failure> {
         self.mark_searched();
-        let (hits, work) = Readable::search(&self.rows, spec, cancel)?;
-        if work.method == Method::CodeScan {
+        let (hits, work) = Readable::search(&self.rows, spec, bounds, cancel)?;
+        if matches!(work.method, Method::SignScan | Method::CodeScan) {
             // The search may have built quantized codes, which take memory.
             self.memory.lock().resize(self.bytes());
         }

@@ -5,8 +5,8 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use super::*;
 use crate::{
-    AllowedRows, Cancel, DistanceRange, HnswEffort, HnswIndex, HnswParams, IvfIndex, QueryVector,
-    VectorData, build_hnsw, calibrate_hnsw, flat_search,
+    AllowedRows, Cancel, DistanceRange, Forced, HnswEffort, HnswIndex, HnswParams, IvfIndex,
+    QueryVector, VectorData, build_hnsw, calibrate_hnsw, flat_search,
 };
 
 const HNSW: &[u8] = include_bytes!("../../testdata/hnsw-v2.idx");
@@ -91,6 +91,7 @@ fn an_older_file_serves_and_gets_the_rules_that_a_new_one_has() {
     let all = &DistanceRange::ALL;
     let effort = HnswEffort::Recall(RecallTarget::new(0.95, 10));
     let distances_in = |index: &HnswIndex| {
+        let index = index.forced(Forced::Walk);
         let mut right = 0;
         let mut distances = 0;
         for query in queries.chunks(DIM).map(|it| QueryVector::F32(it.to_vec())) {

@@ -14,11 +14,12 @@ use super::{
     rescore::{MARGIN_SAMPLE, Rescore},
     search::{Answer, Search},
     walk::{Candidate, RangeWalkParams, Side, nearest_beyond},
-    widening::{BlockUse, Widening},
+    widening::Widening,
 };
 use crate::{
-    calibration::{RecallTarget, width_at},
+    calibration::RecallTarget,
     estimates::Estimates,
+    method::{BeamWidth, GraphCodes, SearchShape},
     search::{Cancelled, DistanceRange, SearchMethod},
 };
 
@@ -92,12 +93,16 @@ impl Search<'_> {
         query: &[f32],
         by_codes: &CodeDistances<'_>,
     ) -> Result<Option<usize>, Cancelled> {
-        let block_use = self.has_blocks().then_some(BlockUse::Screening);
+        let shape = self.shape(0);
+        let method = match shape.codes {
+            GraphCodes::Blocks => SearchMethod::ScreenedWalk,
+            _ => SearchMethod::CodeWalk,
+        };
         // This way takes two walks, but a scan of a range also costs at least twice as much as others.
-        let rows_max = width_at(self.last_step_of(block_use));
+        let rows_max = shape.width_max(method);
         let width_max = rows_max.saturating_sub(self.index.depth(self.k, self.allowed()));
         let widths = successors(Some(COUNTING_WIDTH_MIN), |width| Some(width + width / 2));
-        let mut walk = Widening::new(self.index, query, by_codes, block_use);
+        let mut walk = Widening::new(self.index, query, by_codes, method);
         for width in widths.take_while(|width| *width <= width_max) {
             let beam = walk.widen(width, self.cancel)?;
             let nearer = &beam[..beam.partition_point(|it| it.distance <= start)];
@@ -127,7 +132,7 @@ impl Search<'_> {
         let mut rescore = Rescore::new(self, by_vectors.exact, by_vectors)?;
         rescore.add(&nearest)?;
         rescore.add_near_duplicates()?;
-        Ok((rescore.into_hits(), SearchMethod::Graph))
+        Ok((rescore.into_hits(), SearchMethod::VectorWalk))
     }
 
     /// The nearest allowed nodes whose distance is not below the range. `None` if a scan is the
@@ -137,17 +142,17 @@ impl Search<'_> {
         distance: &ExactDistances<'_>,
     ) -> Result<Option<Vec<Candidate>>, Cancelled> {
         let index = self.index;
-        let allowed = self.allowed();
-        if allowed == 0 {
-            return Ok(Some(Vec::new()));
-        }
-        if self.scan_is_as_cheap(self.ef) {
+        let shape = SearchShape {
+            width: BeamWidth::Fixed(self.ef),
+            ..self.shape(0)
+        };
+        if !shape.choose().method.is_walk() {
             return Ok(None);
         }
         let params = RangeWalkParams {
-            settled: self.settled(allowed),
+            settled: shape.settled(self.ef),
             k: self.k,
-            budget: allowed.max(BUDGET_MIN),
+            budget: shape.passing().max(BUDGET_MIN),
         };
         let near_end = self.lower_bound();
         let side = |node: u32, distance: f32| {

@@ -7,10 +7,9 @@ use super::{
     distances::CodeDistances,
     evidence::Judge,
     index::HnswIndex,
-    target::{ROWS_PER_SLOT, last_step},
     tuning::{RowDistances, Without},
     walk::{Candidate, NodeDistance},
-    widening::{BlockUse, Widening},
+    widening::Widening,
 };
 use crate::{
     allow::AllowedRows,
@@ -20,8 +19,9 @@ use crate::{
     error::BuildError,
     file::Kind,
     flat_search_batch,
+    method::WIDTH_MAX,
     rows::{FloatRows, float_query},
-    search::{Cancel, Cancelled, DistanceRange, Neighbor},
+    search::{Cancel, Cancelled, DistanceRange, Neighbor, SearchMethod},
     vectors::VectorData,
 };
 
@@ -35,6 +35,9 @@ const EXACT_COST: f32 = 0.3;
 /// Below this dimension, [`EXACT_COST`] shrinks in proportion: exact answers get cheaper, and scans
 /// do not.
 const EXACT_COST_DIM: f32 = 384.0;
+/// The work that the budget counts for a slot of a beam, in rows of a code scan. A sample's walk ends
+/// when it has done the work of one scan.
+const WORK_PER_SLOT: usize = 36;
 /// Exact answers have this many more rows than the limit, because codes order the last ones differently.
 const SPARE_HITS: usize = 6;
 
@@ -98,8 +101,12 @@ fn measure(
         index,
         rows,
         blind_spots: index.blind_spots(data, &drop),
-        by_blocks: index.neighbours().is_some() && index.tuning(data, &drop).blocks_serve,
-        steps: step_of(JUDGED)..=last_step(index.len()),
+        method: if index.neighbours().is_some() && index.tuning(data, &drop).blocks_serve {
+            SearchMethod::RankedWalk
+        } else {
+            SearchMethod::CodeWalk
+        },
+        steps: step_of(JUDGED)..=step_of((index.len() / WORK_PER_SLOT).min(WIDTH_MAX)),
         cancel,
     };
     let mut scans_left = SCANS_PER_EF * index.ef_construction as f32;
@@ -125,7 +132,7 @@ fn measure(
             )?;
             for (sample, exact) in alike.iter().zip(exact) {
                 let width = walks.trace(sample, &exact, &mut traces)?;
-                scans += exact_cost + ((width + k) * ROWS_PER_SLOT) as f32 / index.len() as f32;
+                scans += exact_cost + ((width + k) * WORK_PER_SLOT) as f32 / index.len() as f32;
             }
         }
         scans_left -= scans;
@@ -141,7 +148,7 @@ struct Walks<'a> {
     index: &'a HnswIndex,
     rows: FloatRows<'a>,
     blind_spots: &'a BlindSpots,
-    by_blocks: bool,
+    method: SearchMethod,
     steps: RangeInclusive<usize>,
     cancel: &'a Cancel,
 }
@@ -192,8 +199,7 @@ impl Walks<'_> {
             others.chain(&outliers).filter(counts).count().min(limit)
         };
 
-        let block_use = self.by_blocks.then_some(BlockUse::Ranking);
-        let mut walk = Widening::new(index, query, distance, block_use);
+        let mut walk = Widening::new(index, query, distance, self.method);
         let mut judge = Judge::new(index, query);
         let mut traces = Trace::all_of(sample);
         let mut width = 0;

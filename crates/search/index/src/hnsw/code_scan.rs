@@ -5,7 +5,6 @@ use std::ops::RangeInclusive;
 
 use super::{
     distances::CodeDistances,
-    index::HnswIndex,
     rescore::Rescore,
     search::{Answer, Search},
     walk::{Candidate, NodeDistance, scan},
@@ -14,7 +13,7 @@ use crate::{
     allow::AllowedRows,
     search::{Cancelled, Neighbor, SearchMethod},
     selection::Selection,
-    sign_scan::{Comparer, ScanShape, ScannedColumn, SignEncoder, Wanted, deviations, survivors},
+    sign_scan::{Comparer, ScannedColumn, SignEncoder, Wanted, deviations, survivors},
 };
 
 /// The allowance for the error of 8-bit codes, in their standard deviations.
@@ -50,7 +49,7 @@ impl Search<'_> {
         if !rescore.add(&nearest)? && compared.len() > keep {
             rescore.add_all(&compared)?;
         }
-        Ok((rescore.into_hits(), SearchMethod::CodeScan))
+        Ok((rescore.into_hits(), self.code_scan()))
     }
 
     /// Scans a range that begins at the distance `start`. Codes also rule out the rows that are too near.
@@ -85,7 +84,15 @@ impl Search<'_> {
         let too_near = ..start - rescore.margin();
         others.retain(|it| !too_near.contains(&it.distance));
         rescore.add_all(&others)?;
-        Ok((rescore.into_hits(), SearchMethod::CodeScan))
+        Ok((rescore.into_hits(), self.code_scan()))
+    }
+
+    /// Which codes a scan of this search begins with.
+    fn code_scan(&self) -> SearchMethod {
+        match self.shape(0).scan().method {
+            SearchMethod::SignScan => SearchMethod::SignScan,
+            _ => SearchMethod::CodeScan,
+        }
     }
 
     /// The distance beyond which no row is a hit, judged by the rows that have been compared by their codes.
@@ -106,9 +113,8 @@ impl Search<'_> {
     fn possible_hits(&self, by_codes: &CodeDistances<'_>) -> Result<Vec<Candidate>, Cancelled> {
         let index = self.index;
         let allowed = self.allowed_data_rows();
-        let shape = index.scan_shape(allowed.count(), self.k);
         let comparer = ByCodes::new(self, by_codes);
-        if !shape.uses_signs() {
+        if self.code_scan() == SearchMethod::CodeScan {
             return comparer.compare(&allowed.positions());
         }
         let column = ScannedColumn {
@@ -139,7 +145,7 @@ impl Search<'_> {
             self.cancel,
         )?;
         // Each row counts once, whichever of its codes were read.
-        self.distances.set(before + shape.passing as u64);
+        self.distances.set(before + allowed.count() as u64);
         let node_of = index.nodes();
         let candidate = |Neighbor { row, distance }| Candidate {
             distance,
@@ -219,39 +225,6 @@ impl Comparer for ByCodes<'_> {
             distance + margin_at(distance, self.by_codes)
         } else {
             f32::INFINITY
-        }
-    }
-}
-
-impl HnswIndex {
-    /// Estimates the cost of a search for `k` hits among `passing` rows, given that a walk would
-    /// cost `walk`. Both costs are in comparisons of 8-bit codes.
-    #[must_use]
-    pub fn search_cost(&self, walk: usize, passing: usize, k: usize) -> usize {
-        match self.scan_cost(passing, k) {
-            scan if walk < scan => walk,
-            scan if self.signs.are_derived(self.metric()) => scan,
-            _ => passing,
-        }
-    }
-
-    /// Estimates the cost of a scan as if its 1-bit codes already existed. Plans must assume that,
-    /// because a scan derives those that are missing.
-    pub(super) fn scan_cost(&self, passing: usize, k: usize) -> usize {
-        let shape = self.scan_shape(passing, k);
-        if self.is_quantized() && shape.uses_signs() {
-            passing * shape.nanos(self.len()) / shape.nanos_without_signs()
-        } else {
-            passing
-        }
-    }
-
-    fn scan_shape(&self, passing: usize, k: usize) -> ScanShape {
-        ScanShape {
-            dim: self.dim(),
-            passing,
-            k,
-            by_bytes: true,
         }
     }
 }

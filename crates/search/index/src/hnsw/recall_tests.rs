@@ -7,7 +7,7 @@ use holdfast_types::Metric;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use crate::{
-    AllowedRows, Cancel, DistanceRange, HnswIndex, HnswParams, QueryVector, SearchMethod,
+    AllowedRows, Cancel, DistanceRange, Forced, HnswIndex, HnswParams, QueryVector, SearchMethod,
     VectorData, build_hnsw, flat_search, lay_out_fast,
 };
 
@@ -35,11 +35,11 @@ fn check(data: VectorData<'_>, queries: impl Iterator<Item = QueryVector>, k: us
     for metric in METRICS {
         let compact = build_hnsw(&data, None, metric, HnswParams::nearest(12, 64), cancel).unwrap();
         let fast = lay_out_fast(compact.clone(), &data, cancel).unwrap();
-        let indexes = [compact, fast].map(|file| HnswIndex::open(file.into()).unwrap());
+        let indexes =
+            [compact, fast].map(|file| HnswIndex::open(file.into()).unwrap().forced(Forced::Walk));
         let what = format!("{} x {} by {metric}", data.data_type(), data.dim());
         let mut found = [0; 2];
         let mut walks = 0;
-        // With a wider beam, a scan would be as cheap.
         let ef = 40.min(data.len() / 24);
         for query in &queries {
             let exact =
@@ -52,7 +52,7 @@ fn check(data: VectorData<'_>, queries: impl Iterator<Item = QueryVector>, k: us
                 // In these cases codes rule out too little.
                 let overflows = exact[data.len() - 1].distance.abs() >= 1e30;
                 let ties = exact[data.len() / 4].distance == exact[0].distance;
-                walks += usize::from(stats.method == SearchMethod::Graph || overflows || ties);
+                walks += usize::from(stats.method.is_walk() || overflows || ties);
                 *found += hits
                     .iter()
                     .filter(|hit| hit.distance <= exact[k - 1].distance)
@@ -121,7 +121,7 @@ fn a_range_is_walked_only_if_few_rows_are_nearer() {
     let cancel = &Cancel::new();
     let file = build_hnsw(data, None, Metric::L2, HnswParams::nearest(12, 64), cancel).unwrap();
     let index = HnswIndex::open(file.into()).unwrap();
-    for (nearer, method) in [(40, SearchMethod::Graph), (500, SearchMethod::CodeScan)] {
+    for (nearer, method) in [(20, SearchMethod::CodeWalk), (500, SearchMethod::CodeScan)] {
         let mut found = 0;
         for query in queries.chunks(dim) {
             let query = &QueryVector::F32(query.to_vec());

@@ -182,13 +182,10 @@ mod tests {
     use rand::{Rng, SeedableRng, rngs::StdRng};
 
     use super::{
-        super::{
-            distances::CodeDistances,
-            widening::{BlockUse, Widening},
-        },
+        super::{distances::CodeDistances, widening::Widening},
         *,
     };
-    use crate::{HnswIndex, HnswParams, VectorData, build_hnsw, lay_out_fast};
+    use crate::{HnswIndex, HnswParams, SearchMethod, VectorData, build_hnsw, lay_out_fast};
 
     const DIM: usize = 24;
     const WIDTH: usize = 60;
@@ -198,7 +195,7 @@ mod tests {
     fn walk(
         index: &HnswIndex,
         queries: &[f32],
-        block_use: Option<BlockUse>,
+        method: SearchMethod,
         widths: &[usize],
     ) -> (f32, u64) {
         let mut found = 0;
@@ -206,7 +203,7 @@ mod tests {
         for query in queries.chunks(DIM) {
             let count = Cell::new(0);
             let distance = CodeDistances::new(index, query, &count).unwrap();
-            let mut walk = Widening::new(index, query, &distance, block_use);
+            let mut walk = Widening::new(index, query, &distance, method);
             let mut beam = Vec::new();
             for &width in widths {
                 beam = walk.widen(width, &Cancel::new()).unwrap().to_vec();
@@ -245,8 +242,8 @@ mod tests {
             let index = HnswIndex::open(fast.into()).unwrap();
             let queries = random(40, size);
             for widths in [&[WIDTH][..], &[1, 10, 30, WIDTH]] {
-                let links = walk(&index, &queries, None, widths);
-                let screened = walk(&index, &queries, Some(BlockUse::Screening), widths);
+                let links = walk(&index, &queries, SearchMethod::CodeWalk, widths);
+                let screened = walk(&index, &queries, SearchMethod::ScreenedWalk, widths);
                 assert!(
                     screened.0 > links.0 - 0.005 && 2 * screened.1 < links.1,
                     "{metric}, {widths:?}: {screened:?} beside {links:?}"

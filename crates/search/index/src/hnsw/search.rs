@@ -7,47 +7,32 @@ use std::{
 
 use super::{
     blind_spots::{BlindSpots, LINKS_KEPT},
-    block_walk::{NearestPool, PassingPool, walk_blocks, width_for},
+    block_walk::{EstimateQuery, NearestPool, PassingPool, walk_blocks},
+    blocks::Blocks,
     distances::{CodeDistances, ExactDistances},
-    index::{HnswIndex, NeighbourCodes},
+    index::HnswIndex,
     rescore::Rescore,
+    target::HnswEffort,
     tuning::Tuning,
     walk::{Candidate, FilteredWalkParams, NodeDistance, NodeFilter, nearest, nearest_passing},
-    widening::{BlockUse, Widening},
+    widening::Widening,
 };
 use crate::{
     allow::{AllowedRows, BitSet},
     calibration::RecallTarget,
     estimates::{Estimate, Estimates},
     kernel::Scan,
+    method::{GraphCodes, SearchShape},
     rows::float_query,
     search::{Cancel, Cancelled, DistanceRange, Neighbor, SearchMethod, SearchStats, TopK},
     vectors::{QueryVector, VectorData},
 };
 
-/// Up to this number of rows, comparing all of them is as fast as a walk.
-const SCAN_ROWS_MAX: usize = 128;
-/// Number of rows that a scan of codes compares in the time in which a walk expands one node and
-/// reads its block. Measured with 384 dimensions.
-const ROWS_PER_EXPANSION: usize = 20;
-/// Minimum number of expansions on the way to the query.
-const EXPANSIONS_MIN: usize = 40;
-/// The cost factor of a filtered walk over links. In scanned rows, the walk costs this factor ×
-/// settled nodes ÷ the share of nodes that pass. Measured with 384 dimensions.
-const ROWS_PER_SETTLED: f64 = 50.0;
-/// The minimum cost of a walk per slot of its beam, in rows of a code scan.
-const ROWS_PER_PLACE: usize = 16;
-/// An index with at most this many rows per beam slot is scanned by its full vectors instead of its
-/// codes.
-const VECTORS_PER_PLACE: usize = 4;
+/// A filtered walk may expand this many nodes on its way to the query, besides those of its beam.
+const EXPANSIONS_MIN: usize = 60;
 /// A walk is repeated with this many extra slots per slot of its beam if the query is far from all
 /// rows, or if near-duplicates fill the beam.
 const EXTRA_PER_PLACE: usize = 3;
-/// From this beam width on, a [screened walk](super::screened_walk) is faster than one that ranks
-/// nodes by 1-bit estimates.
-const SCREENED_WIDTH_MIN: usize = 96;
-/// For each hit beyond this number, a walk that ranks by 1-bit estimates needs two slots of `ef`.
-const HITS_ESTIMATED_WELL: usize = 10;
 /// Rows compared between two checks of the cancel flag.
 const ROWS_PER_POLL: usize = 1024;
 
@@ -100,8 +85,8 @@ pub(super) type Answer = Result<(Estimates, SearchMethod), Cancelled>;
 impl Search<'_> {
     pub(super) fn hits(&self, exact: &dyn Fn(usize) -> f32) -> Answer {
         let index = self.index;
-        let width = self.target.map_or(self.ef, |_| self.k);
-        if index.len() <= SCAN_ROWS_MAX.max(width.saturating_mul(VECTORS_PER_PLACE)) {
+        let shape = self.shape(0);
+        if shape.choose().method == SearchMethod::ExactScan {
             return self.scan(exact);
         }
         let by_vectors = ExactDistances {
@@ -114,12 +99,8 @@ impl Search<'_> {
             if self.range_start().is_some() {
                 return self.hits_beyond(&by_vectors);
             }
-            let walk = |extra| match self.target {
-                Some(target) => self.walk_to_target(target, extra, &wide, &by_vectors),
-                None => self.walk(extra, &by_vectors),
-            };
-            return match self.walk_wide_enough(walk, &wide, &by_vectors, exact)? {
-                Some(hits) => Ok((hits, SearchMethod::Graph)),
+            return match self.walk_wide_enough(shape, &wide, &by_vectors, exact)? {
+                Some(answer) => Ok(answer),
                 None => self.scan(exact),
             };
         };
@@ -129,53 +110,74 @@ impl Search<'_> {
                 None => self.scan_codes_from(start, &by_codes, exact),
             };
         }
-        let walk = |extra| match self.target {
-            Some(target) => self.walk_to_target(target, extra, &wide, &by_codes),
-            // A repeated, wider walk does not use blocks, because their estimates guide it worse.
-            None if extra > 0 => self.walk(extra, &by_codes),
-            None => self.first_walk(&wide, &by_codes),
-        };
-        match self.walk_wide_enough(walk, &wide, &by_codes, exact)? {
-            Some(hits) => Ok((hits, SearchMethod::Graph)),
+        match self.walk_wide_enough(shape, &wide, &by_codes, exact)? {
+            Some(answer) => Ok(answer),
+            None if shape.scan().method == SearchMethod::ExactScan => self.scan(exact),
             None => self.scan_codes(&by_codes, exact),
         }
     }
 
-    /// The hits among the nodes that `walk` finds. `None` if a scan is the better choice.
+    /// What decides the method of this search, if its beam has `extra` more slots.
+    pub(super) fn shape(&self, extra: usize) -> SearchShape {
+        let effort = match self.target {
+            Some(target) => HnswEffort::Recall(target),
+            None => HnswEffort::Beam(self.ef.saturating_add(extra)),
+        };
+        let passing = matches!(self.allow, AllowedRows::Bits(_)).then(|| self.allowed());
+        let wanted = self.k.saturating_add(extra);
+        let mut shape = self.index.shape(self.k, wanted, effort, passing);
+        // A repeated, wider walk does not use blocks, because their estimates guide it worse.
+        if extra > 0 && shape.codes == GraphCodes::Blocks {
+            shape.codes = GraphCodes::Bytes;
+        }
+        shape
+    }
+
+    /// The hits of a walk. `None` if a scan is the better choice.
     ///
     /// Nodes that `distance` can't distinguish from the hits may fill the beam and hide nearer
     /// nodes. If there are many, the walk is repeated with extra slots. It is also repeated if the
     /// query is far from all rows, or if a few groups of near-duplicates fill the beam.
-    fn walk_wide_enough(
+    fn walk_wide_enough<D: NodeDistance>(
         &self,
-        walk: impl Fn(usize) -> Result<Option<Vec<Candidate>>, Cancelled>,
+        mut shape: SearchShape,
         query: &[f32],
-        distance: &dyn NodeDistance,
+        distance: &D,
         exact: &dyn Fn(usize) -> f32,
-    ) -> Result<Option<Estimates>, Cancelled> {
+    ) -> Result<Option<(Estimates, SearchMethod)>, Cancelled> {
         let mut extra = 0;
-        while !self.scan_is_as_cheap(self.ef + extra)
-            && let Some(found) = walk(extra)?
-        {
+        let mut method = shape.choose().method;
+        while method.is_walk() {
+            let found = if let Some(target) = self.target {
+                self.walk_to_target(target, &shape, method, extra, query, distance)?
+            } else {
+                // A walk with too few nodes did not reach all of the graph.
+                let found = self.walk(&shape, method, extra, query, distance)?;
+                found.filter(|it| it.len() >= self.k.min(shape.passing()))
+            };
+            let Some(found) = found else {
+                return Ok(None);
+            };
             if self.only_beam {
-                return Ok(Some(self.listed(&found)));
+                return Ok(Some((self.listed(&found), method)));
             }
             let is_far = |first: &Candidate| {
                 self.target.is_none() && self.tuning.is_far(query, first.distance)
             };
             if extra == 0 && (found.first().is_some_and(is_far) || self.mostly_in_groups(&found)) {
-                let width = self.target.map_or(self.ef, |_| found.len());
-                extra = EXTRA_PER_PLACE * width;
-                continue;
+                extra = EXTRA_PER_PLACE * self.target.map_or(self.ef, |_| found.len());
+            } else {
+                let mut rescore = Rescore::new(self, exact, distance)?;
+                let cut_off = !rescore.add(&found)? && rescore.is_crowded(&found);
+                rescore.add_near_duplicates()?;
+                let unclear = rescore.unclear();
+                if !cut_off && unclear < self.spare() + extra {
+                    return Ok(Some((rescore.into_hits(), method)));
+                }
+                extra = (2 * extra).max(unclear + unclear / 4).max(self.spare());
             }
-            let mut rescore = Rescore::new(self, exact, distance)?;
-            let cut_off = !rescore.add(&found)? && rescore.is_crowded(&found);
-            rescore.add_near_duplicates()?;
-            let unclear = rescore.unclear();
-            if !cut_off && unclear < self.spare() + extra {
-                return Ok(Some(rescore.into_hits()));
-            }
-            extra = (2 * extra).max(unclear + unclear / 4).max(self.spare());
+            shape = self.shape(extra);
+            method = shape.choose().method;
         }
         Ok(None)
     }
@@ -201,91 +203,74 @@ impl Search<'_> {
             && 2 * found.iter().filter(in_group).count() > found.len()
     }
 
-    /// Whether a scan takes no longer than a walk with this beam width.
-    pub(super) fn scan_is_as_cheap(&self, width: usize) -> bool {
-        self.index.len() <= width.saturating_mul(ROWS_PER_PLACE)
-    }
-
-    /// The nearest allowed nodes, by the fastest walk for a fixed beam width. `None` if a scan is the
-    /// better choice.
-    fn first_walk(
+    /// The nearest allowed nodes, by a walk whose beam has `extra` more slots than `ef`. `None` if
+    /// a filter has made it so long that it gave up.
+    fn walk<D: NodeDistance>(
         &self,
+        shape: &SearchShape,
+        method: SearchMethod,
+        extra: usize,
         query: &[f32],
-        distance: &CodeDistances<'_>,
-    ) -> Result<Option<Vec<Candidate>>, Cancelled> {
-        let index = self.index;
-        let neighbours = index.neighbours().filter(|_| self.tuning.blocks_serve);
-        let Some((neighbours, codes)) = neighbours.zip(index.codes()) else {
-            return self.walk(0, distance);
-        };
-        // The more hits, the closer together the last of them are, and the more of them are estimated
-        // too far.
-        let estimates_can_rank = self.ef + HITS_ESTIMATED_WELL >= 2 * self.k;
-        match self.allow {
-            AllowedRows::All if !estimates_can_rank || self.ef >= SCREENED_WIDTH_MIN => {
-                let mut walk = Widening::new(index, query, distance, Some(BlockUse::Screening));
-                let found = walk.widen(self.ef, self.cancel)?.to_vec();
-                self.distances.update(|count| count + walk.estimates());
-                Ok(self.if_enough(Some(found), index.len()))
-            }
-            _ if estimates_can_rank => {
-                self.walk_blocks(neighbours, query, codes.mean.get(), distance)
-            }
-            _ => self.walk(0, distance),
-        }
-    }
-
-    /// The nearest allowed nodes, by a walk that ranks them by 1-bit estimates.
-    /// `None` if a scan is the better choice.
-    fn walk_blocks<D: NodeDistance>(
-        &self,
-        neighbours: &NeighbourCodes,
-        query: &[f32],
-        mean: &[f32],
         distance: &D,
     ) -> Result<Option<Vec<Candidate>>, Cancelled> {
-        let allowed = self.allowed();
-        let blocks = neighbours.blocks();
+        let index = self.index;
+        let width = self.ef + extra;
+        if method == SearchMethod::ScreenedWalk {
+            let mut walk = Widening::new(index, query, distance, method);
+            let found = walk.widen(width, self.cancel)?.to_vec();
+            self.distances.update(|count| count + walk.estimates());
+            return Ok(Some(found));
+        }
+        if let (SearchMethod::RankedWalk, Some(neighbours), Some(codes)) =
+            (method, index.neighbours(), index.codes())
+        {
+            let query = neighbours.query(query, codes.mean.get(), index.metric());
+            let found = self.ranked_walk(shape, neighbours.blocks(), &query, distance)?;
+            self.distances.update(|count| count + query.estimates.get());
+            return Ok(found);
+        }
+        let start = index.start(distance);
         let AllowedRows::Bits(bits) = self.allow else {
-            let query = neighbours.query(query, mean, self.index.metric());
-            let start = self.index.start(distance);
+            return nearest(index.base(), start, width, distance, self.cancel).map(Some);
+        };
+        let settled = shape.settled(self.ef) + extra;
+        let params = FilteredWalkParams {
+            settled,
+            keep: settled.max(self.k + self.spare() + extra),
+            budget: shape.forced.map_or(shape.passing(), |_| shape.rows),
+        };
+        let filter = self.filter(bits);
+        nearest_passing(index.base(), start, &params, distance, &filter, self.cancel)
+    }
+
+    /// Like [`Self::walk`], by ranking the nodes by their 1-bit estimates.
+    fn ranked_walk<D: NodeDistance>(
+        &self,
+        shape: &SearchShape,
+        blocks: Blocks<'_>,
+        query: &EstimateQuery,
+        distance: &D,
+    ) -> Result<Option<Vec<Candidate>>, Cancelled> {
+        let start = self.index.start(distance);
+        let AllowedRows::Bits(bits) = self.allow else {
             let pool = NearestPool::new(self.ef);
-            let found = walk_blocks(
+            return walk_blocks(
                 blocks,
                 start,
                 pool,
                 usize::MAX,
-                &query,
+                query,
                 distance,
                 self.cancel,
-            )?;
-            self.distances.update(|count| count + query.estimates.get());
-            return Ok(self.if_enough(found, allowed));
+            );
         };
-        if allowed == 0 {
-            return Ok(Some(Vec::new()));
-        }
-        let share = allowed as f64 / self.index.len() as f64;
-        let width = width_for(self.ef) + (self.ef as f64 * (1.0 - share) / 2.0) as usize;
-        let detour = width.div_ceil(3);
-        let expected = EXPANSIONS_MIN + width + (detour as f64 / share) as usize;
-        let scan = self.index.scan_cost(allowed, self.k) / ROWS_PER_EXPANSION;
-        if expected > scan {
-            return Ok(None);
-        }
-        let query = neighbours.query(query, mean, self.index.metric());
-        let start = self.index.start(distance);
+        let (width, detour) = shape.ranked_pool(self.ef);
         let pool = PassingPool::new(width, detour, self.filter(bits));
-        let budget = (scan / 2).max(expected + expected / 2);
-        let found = walk_blocks(blocks, start, pool, budget, &query, distance, self.cancel)?;
-        self.distances.update(|count| count + query.estimates.get());
-        Ok(self.if_enough(found, allowed))
-    }
-
-    /// Discards a walk's result if it has too few nodes for `k` hits, which means that the walk did
-    /// not reach all of the graph.
-    fn if_enough(&self, found: Option<Vec<Candidate>>, allowed: usize) -> Option<Vec<Candidate>> {
-        found.filter(|found| found.len() >= self.k.min(allowed))
+        // A filter may pass far fewer rows near this query than elsewhere.
+        let expected = shape.slots(SearchMethod::RankedWalk) as usize;
+        let scan = shape.width_max(SearchMethod::RankedWalk);
+        let budget = EXPANSIONS_MIN + (scan / 2).max(expected + expected / 2);
+        walk_blocks(blocks, start, pool, budget, query, distance, self.cancel)
     }
 
     /// The data rows that are allowed, ascending.
@@ -306,60 +291,12 @@ impl Search<'_> {
         }
     }
 
-    /// The nearest allowed nodes, by a walk with `extra` more slots in its beam. `None` if a scan
-    /// is the better choice.
-    fn walk<D: NodeDistance>(
-        &self,
-        extra: usize,
-        distance: &D,
-    ) -> Result<Option<Vec<Candidate>>, Cancelled> {
-        let index = self.index;
-        let bits = match self.allow {
-            AllowedRows::All => {
-                let start = index.start(distance);
-                let width = self.ef + extra;
-                let found = nearest(index.base(), start, width, distance, self.cancel)?;
-                return Ok(self.if_enough(Some(found), index.len()));
-            }
-            AllowedRows::Bits(bits) => bits,
-        };
-        let allowed = self.allowed();
-        if allowed == 0 {
-            return Ok(Some(Vec::new()));
-        }
-        let settled = self.settled(allowed) + extra;
-        let share = allowed as f64 / index.len() as f64;
-        let scan = index.scan_cost(allowed, self.k);
-        if (scan as f64) < ROWS_PER_SETTLED * settled as f64 / share {
-            return Ok(None);
-        }
-        let params = FilteredWalkParams {
-            settled,
-            keep: settled.max(self.k + self.spare() + extra),
-            budget: allowed,
-        };
-        let filter = self.filter(bits);
-        let start = index.start(distance);
-        let found = nearest_passing(index.base(), start, &params, distance, &filter, self.cancel)?;
-        Ok(self.if_enough(found, allowed))
-    }
-
     /// Number of rows that are allowed.
     pub(super) fn allowed(&self) -> usize {
         match self.allow {
             AllowedRows::All => self.index.len(),
             AllowedRows::Bits(bits) => bits.count().min(self.index.len()),
         }
-    }
-
-    /// How many allowed nodes a walk must settle, if there are `allowed` in total.
-    ///
-    /// A walk with beam width ef explores ef nodes around the query. If a share p of all nodes is
-    /// allowed, then measurements show that ef * sqrt(p) allowed nodes must be settled for the same
-    /// recall.
-    pub(super) fn settled(&self, allowed: usize) -> usize {
-        let share = allowed as f64 / self.index.len() as f64;
-        ((self.ef as f64 * share.sqrt()).ceil() as usize).max(self.k)
     }
 
     /// Number of nodes besides the hits that a walk or a scan keeps for the exact comparison.

@@ -7,27 +7,23 @@ use super::{
     index::HnswIndex,
     search::Search,
     walk::{Candidate, NodeDistance},
-    widening::{BlockUse, Widening},
+    widening::Widening,
 };
 use crate::{
     allow::AllowedRows,
     calibration::{Calibration, JUDGED, Next, RecallTarget, step_of, width_at},
-    search::Cancelled,
+    method::{BeamWidth, SearchShape},
+    search::{Cancelled, SearchMethod},
 };
 
-/// A scan compares the codes of this number of rows in the time that a slot of the beam costs.
-pub(super) const ROWS_PER_SLOT: usize = 36;
-/// Maximum number of hits for [`BlockUse::Ranking`]. For more, screening is faster, and misses fewer
-/// of the last hits.
-const RANKING_LIMIT_MAX: usize = 40;
-/// Beside a screened walk, a scan by 1-bit codes takes at least this many times its estimated cost.
-/// Measured with 384 dimensions.
-const SIGN_SCAN_FACTOR: usize = 2;
-/// Maximum beam width. In a wider beam, making room for a node takes longer than finding it.
-const WIDTH_MAX: usize = 8_192;
 /// Minimum beam width in a range with a lower bound. Such a search may be a page of an iterator,
 /// and no later page returns the rows that it misses.
 const RANGE_WIDTH_MIN: usize = 64;
+/// The least share of its effort that a walk spends, however far its beam is beyond the bound. A beam
+/// is also far if the walk has not arrived at the query yet.
+const FAR_EFFORT: f32 = 0.25;
+/// How fast the logarithm of the effort falls with the gap between the bound and the beam.
+const EFFORT_PER_GAP: f32 = 2.0;
 
 /// How far a search in a graph goes.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -38,28 +34,30 @@ pub enum HnswEffort {
     Recall(RecallTarget),
 }
 
-/// Returns the widening step at which a walk costs as much as scanning `scanned` rows.
-pub(super) fn last_step(scanned: usize) -> usize {
-    step_of((scanned / ROWS_PER_SLOT).min(WIDTH_MAX))
-}
-
 impl HnswIndex {
-    /// Estimates the cost of a walk that reaches `target`, in rows of a code scan. `allowed` is the
-    /// number of rows that pass the filter.
-    #[must_use]
-    pub fn cost_of_target(&self, target: RecallTarget, allowed: usize) -> usize {
+    /// The width of a walk for `target` that keeps `wanted` of `allowed` rows.
+    pub(super) fn expected_width(
+        &self,
+        target: RecallTarget,
+        wanted: usize,
+        allowed: usize,
+    ) -> BeamWidth {
+        let (first, typical) = self.steps(target, wanted, allowed);
+        // The typical width is a mean, which a few long walks raise. Those end in a scan anyway.
+        BeamWidth::Expected(width_at(first.max(first.midpoint(typical + 1))))
+    }
+
+    /// The step with which such a walk begins, and the one whose width matches its mean cost.
+    fn steps(&self, target: RecallTarget, wanted: usize, allowed: usize) -> (usize, usize) {
         let rule = self.rules().rule(target, self.depth(target.limit, allowed));
-        rule.typical_width().saturating_mul(ROWS_PER_SLOT)
+        let least = step_of(self.depth(wanted, allowed).max(JUDGED));
+        (least.max(rule.first_step()), step_of(rule.typical_width()))
     }
 
     /// The beam width for a target in a range with a lower bound, where walks can't judge their hits.
     pub(super) fn width_in_range(&self, target: RecallTarget) -> usize {
         let typical = self.rules().rule(target, target.limit).typical_width();
-        if step_of(typical) >= last_step(self.len()) {
-            self.len()
-        } else {
-            (2 * typical).max(RANGE_WIDTH_MIN)
-        }
+        (2 * typical.min(self.len())).max(RANGE_WIDTH_MIN)
     }
 
     /// Returns how many of the nearest rows are expected to contain `hits` rows that pass the
@@ -74,50 +72,34 @@ impl HnswIndex {
 }
 
 impl Search<'_> {
-    /// Whether walks use the blocks of the fast layout.
-    pub(super) fn has_blocks(&self) -> bool {
-        self.index.neighbours().is_some() && self.tuning.blocks_serve
-    }
-
-    /// Returns the widening step at which a walk of this kind costs as much as this search's scan.
-    pub(super) fn last_step_of(&self, block_use: Option<BlockUse>) -> usize {
-        let allowed = self.allowed();
-        let scan = self.index.scan_cost(allowed, self.k);
-        match block_use {
-            None => last_step(scan),
-            // Ranking by estimates makes a beam about one step cheaper.
-            Some(BlockUse::Ranking) => last_step(scan) + 1,
-            Some(BlockUse::Screening) => last_step(allowed.min(SIGN_SCAN_FACTOR * scan)),
-        }
-    }
-
-    /// The nearest allowed nodes, at least `extra` more than the hits. `None` if a scan is the better choice.
+    /// The nearest allowed nodes: at least `extra` more than the hits, or all within the search's bound.
+    /// `None` if the walk has become so long that a scan is cheaper.
     pub(super) fn walk_to_target<D: NodeDistance>(
         &self,
         target: RecallTarget,
+        shape: &SearchShape,
+        method: SearchMethod,
         extra: usize,
         query: &[f32],
         distance: &D,
     ) -> Result<Option<Vec<Candidate>>, Cancelled> {
         let index = self.index;
-        let allowed = self.allowed();
         let rules = self.index.rules();
         let wanted = self.k + extra;
         let limit = target.limit.clamp(1, self.k);
         let is_filtered = matches!(self.allow, AllowedRows::Bits(_));
-        let block_use = match limit {
-            _ if !self.has_blocks() || extra > 0 => None,
-            ..=RANKING_LIMIT_MAX => Some(BlockUse::Ranking),
-            _ => Some(BlockUse::Screening),
+        let is_bounded = self.bound < f32::INFINITY;
+        let with_share = |share: f32| RecallTarget {
+            effort: target.effort * share,
+            ..target
         };
-        let last = self.last_step_of(block_use);
-        let expected = rules.rule(target, index.depth(limit, allowed));
-        let mut step = step_of(index.depth(wanted, allowed).max(JUDGED)).max(expected.first_step());
-        // The typical width is a mean, which a few long walks raise. Those end in a scan anyway.
-        if step.max(step.midpoint(step_of(expected.typical_width()) + 1)) >= last {
-            return Ok(None);
-        }
-        let mut walk = Widening::new(index, query, distance, block_use);
+        let last = step_of(shape.width_max(method));
+        let (mut step, _) = if is_bounded {
+            index.steps(with_share(FAR_EFFORT), limit, shape.passing())
+        } else {
+            index.steps(target, wanted, shape.passing())
+        };
+        let mut walk = Widening::new(index, query, distance, method);
         let mut judge = Judge::new(index, query);
         let mut hits = Vec::new();
         let found = loop {
@@ -128,18 +110,25 @@ impl Search<'_> {
                     .copied()
                     .filter(|c| !is_filtered || self.allows(c.node)),
             );
-            let next = if hits.len() < wanted {
-                Next::Widen(step_of(beam.len() * wanted / (hits.len() + 1)).max(step + 1))
+            // A filter may pass far fewer rows near this query than elsewhere. So the rule depends on
+            // how many nodes come before the last hit, or before the bound.
+            let last_hit = hits.get(limit - 1).filter(|_| hits.len() >= wanted);
+            let is_end = |c: &Candidate| Some(c) == last_hit || c.distance > self.bound;
+            let next = if let Some(end) = beam.iter().position(is_end) {
+                let rule = rules.rule(with_share(effort_share(beam, self.bound)), end + 1);
+                if is_bounded && step < rule.first_step() {
+                    Next::Widen(rule.first_step())
+                } else {
+                    judge.look_at(beam);
+                    let evidence = if Some(&beam[end]) == last_hit {
+                        judge.evidence(&hits, limit)
+                    } else {
+                        judge.evidence(beam, end + 1)
+                    };
+                    rules.next(&rule, evidence, step, last)
+                }
             } else {
-                // A filter may pass far fewer rows near this query than elsewhere.
-                let depth = beam
-                    .iter()
-                    .take_while(|c| c.node != hits[limit - 1].node)
-                    .count()
-                    + 1;
-                judge.look_at(beam);
-                let rule = rules.rule(target, depth);
-                rules.next(&rule, judge.evidence(&hits, limit), step, last)
+                Next::Widen(step_of(beam.len() * wanted / (hits.len() + 1)).max(step + 1))
             };
             match next {
                 Next::Widen(next) if next <= last => step = next,
@@ -157,3 +146,18 @@ impl Search<'_> {
         Ok(found)
     }
 }
+
+/// The share of its effort that a walk with this beam needs. It is below one if even the nearest node
+/// is beyond `bound`, and falls as that gap grows beside the distances between the nearest nodes.
+fn effort_share(beam: &[Candidate], bound: f32) -> f32 {
+    match beam {
+        [first, ..] if first.distance > bound && beam.len() >= JUDGED => {
+            let gap = (first.distance - bound) / (beam[JUDGED - 1].distance - first.distance);
+            (-EFFORT_PER_GAP * gap).exp().max(FAR_EFFORT)
+        }
+        _ => 1.0,
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -61,6 +61,19 @@ fn clustered(rng: &mut StdRng, n: usize, dim: usize, spread: f32) -> Vec<f32> {
     data
 }
 
+/// Makes a search without a filter or a range walk. The few rows of a test would mostly be scanned.
+pub(super) fn walking_if_plain(
+    index: &HnswIndex,
+    allow: AllowedRows<'_>,
+    within: &DistanceRange,
+) -> HnswIndex {
+    if matches!(allow, AllowedRows::All) && *within == DistanceRange::ALL {
+        index.forced(crate::Forced::Walk)
+    } else {
+        index.clone()
+    }
+}
+
 /// Recall@10 at ef 128. Compares distances, because rows at the same distance are equally good.
 fn recall(
     index: &HnswIndex,
@@ -69,6 +82,7 @@ fn recall(
     allow: AllowedRows<'_>,
     within: &DistanceRange,
 ) -> f64 {
+    let index = &walking_if_plain(index, allow, within);
     let mut found = 0;
     let mut wanted = 0;
     for q in queries {

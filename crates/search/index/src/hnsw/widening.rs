@@ -18,17 +18,8 @@ use crate::{
         lookup::{Bounds, ROWS},
         ones, prefetch, prefetch_line,
     },
-    search::{Cancel, Cancelled},
+    search::{Cancel, Cancelled, SearchMethod},
 };
-
-/// What a walk uses the 1-bit estimates of the fast layout for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum BlockUse {
-    /// Estimates rank the nodes of the beam. That is fastest for few hits.
-    Ranking,
-    /// Estimates only [screen](super::screened_walk) the nodes, and 8-bit codes rank them.
-    Screening,
-}
 
 /// A walk in progress.
 pub(super) struct Widening<'a, D> {
@@ -44,36 +35,31 @@ enum Way<'a, D> {
 }
 
 impl<'a, D: NodeDistance> Widening<'a, D> {
-    /// Walks over blocks if the index has them and `block_use` is set. `query` is the result of
+    /// Begins a walk of this kind, which the index must have the codes for. `query` is the result of
     /// [`crate::rows::float_query`].
     pub(super) fn new(
         index: &'a HnswIndex,
         query: &[f32],
         distance: &'a D,
-        block_use: Option<BlockUse>,
+        method: SearchMethod,
     ) -> Self {
         let start = index.start(distance);
-        let way = match (block_use, index.neighbours(), index.codes()) {
-            (Some(block_use), Some(neighbours), Some(codes)) => {
-                let blocks = neighbours.blocks();
+        let way = match (method, index.neighbours(), index.codes()) {
+            (SearchMethod::ScreenedWalk, Some(neighbours), Some(codes)) => {
                 let query = neighbours.query(query, codes.mean.get(), index.metric());
-                match block_use {
-                    BlockUse::Screening => {
-                        let walk = ScreenedWalk::new(blocks, start, query, distance);
-                        Way::Screened(walk, Beam::new())
-                    }
-                    BlockUse::Ranking => {
-                        let walk = OverBlocks {
-                            blocks,
-                            query,
-                            distance,
-                            start: Some(start),
-                            visited: Visited::take(index.len()),
-                            estimated: Vec::with_capacity(64),
-                        };
-                        Way::Blocks(walk, Pool::new(1))
-                    }
-                }
+                let walk = ScreenedWalk::new(neighbours.blocks(), start, query, distance);
+                Way::Screened(walk, Beam::new())
+            }
+            (SearchMethod::RankedWalk, Some(neighbours), Some(codes)) => {
+                let walk = OverBlocks {
+                    blocks: neighbours.blocks(),
+                    query: neighbours.query(query, codes.mean.get(), index.metric()),
+                    distance,
+                    start: Some(start),
+                    visited: Visited::take(index.len()),
+                    estimated: Vec::with_capacity(64),
+                };
+                Way::Blocks(walk, Pool::new(1))
             }
             _ => Way::Links(Queue::new(index.base(), start, distance), Beam::new()),
         };

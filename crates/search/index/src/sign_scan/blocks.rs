@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// The cost of gathering a row's code from the table. Reading it from a stored block costs one.
-pub(super) const GATHER_COST: usize = 3;
+const GATHER_COST: usize = 3;
 /// The cost of copying a row's code into a stored block.
 const COPY_COST: usize = 8;
 /// Scans are counted in periods of this many, so that rows which no scan needs any more are forgotten.

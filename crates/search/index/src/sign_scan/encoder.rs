@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// Number of rows whose mean is the centre.
-pub(super) const CENTRE_SAMPLE: usize = 256;
+pub(crate) const CENTRE_SAMPLE: usize = 256;
 /// Minimum number of bits of a code. Rows of fewer dimensions get several bits per dimension, which
 /// makes their estimates better.
 const BITS_MIN: usize = 256;
@@ -43,7 +43,7 @@ const ROUNDING: f32 = 1e-5;
 const SQUARES: RangeInclusive<f32> = 1e-24..=1e24;
 
 /// The number of bits in the code of a row.
-pub(super) fn bits_for(dim: usize) -> usize {
+pub(crate) fn bits_for(dim: usize) -> usize {
     dim.next_multiple_of(CHUNK_BITS).max(BITS_MIN)
 }
 

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use holdfast_index::{
-    AllowedRows, BuildError, Cancel, Cancelled, DistanceRange, GraphBuilder, HnswBuild, HnswIndex,
-    HnswParams, MergedIndex, QueryVector, VectorData, flat_search,
+    AllowedRows, BuildError, Cancel, Cancelled, DistanceRange, Forced, GraphBuilder, HnswBuild,
+    HnswIndex, HnswParams, MergedIndex, QueryVector, VectorData, flat_search,
 };
 use holdfast_types::Metric;
 use rand::{Rng, SeedableRng, rngs::StdRng};
@@ -58,6 +58,7 @@ fn build(
 /// Recall@10 with beam width `ef` for 200 queries from the same clusters.
 fn recall(file: Vec<u8>, data: &[f32], metric: Metric, ef: usize) -> f64 {
     let index = HnswIndex::open(Bytes::from(file)).expect("a valid file");
+    let index = index.forced(Forced::Walk);
     let rows = VectorData::F32 { dim: DIM, data };
     let all = DistanceRange::ALL;
     let cancel = Cancel::new();

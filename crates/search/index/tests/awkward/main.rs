@@ -10,9 +10,9 @@ mod reference;
 use std::{ops::Bound, sync::Arc};
 
 use holdfast_index::{
-    AllowedRows, BuildProgress, Cancel, DistanceRange, HnswIndex, HnswParams, IvfIndex, IvfParams,
-    IvfSearch, Neighbor, QueryVector, ScannedColumn, SignCodes, SignEncoder, SignScan, VectorData,
-    build_hnsw, build_ivf, flat_search, lay_out_fast,
+    AllowedRows, BuildProgress, Cancel, DistanceRange, Forced, HnswIndex, HnswParams, IvfIndex,
+    IvfParams, IvfSearch, Neighbor, QueryVector, ScannedColumn, SignCodes, SignEncoder, SignScan,
+    VectorData, build_hnsw, build_ivf, flat_search, lay_out_fast,
 };
 use holdfast_types::Metric;
 
@@ -106,13 +106,19 @@ fn shortfalls(set: &Set, metric: Metric, size: &Size) -> Vec<String> {
 
     let beside_reference = size.searches.iter().map(|&(k, ef)| {
         let theirs = recall(set, &exact, k, |query| reference.search(query, k, ef));
-        (k, ef, theirs - LOSS_MAX)
+        (k, ef, theirs - LOSS_MAX, true)
     });
-    // From these widths on, codes are scanned, and then vectors.
-    let scans = [(10, size.rows / 16, 0.995), (10, size.rows / 4, 1.0)];
+    // At these widths, codes are scanned, and then vectors.
+    let scans = [
+        (10, size.rows / 16, 0.995, false),
+        (10, size.rows / 4, 1.0, false),
+    ];
     let mut shortfalls = Vec::new();
-    for (k, ef, least) in beside_reference.chain(scans) {
+    for (k, ef, least, is_walk) in beside_reference.chain(scans) {
         for index in &indexes {
+            // So few rows would mostly be scanned.
+            let walking = index.forced(Forced::Walk);
+            let index = if is_walk { &walking } else { index };
             let ours = recall(set, &exact, k, |query| {
                 let query = QueryVector::F32(query.to_vec());
                 let all = AllowedRows::All;

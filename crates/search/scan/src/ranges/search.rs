@@ -2,7 +2,7 @@
 //!
 //! The steps are those of [`crate::search()`], and so are the hits. Each step of each segment, and the
 //! comparison of each query vector, has its own rounds. So a round repeats little work, and blocks are
-//! pinned only briefly.
+//! pinned only briefly. Segments that are read by ranges ignore bounds, so they do not wait for their wave.
 
 use std::{ops::Range, sync::Arc, time::Instant};
 
@@ -16,6 +16,7 @@ use holdfast_storage::Prefetcher;
 use holdfast_types::Failure;
 
 use super::{PART_BYTES, in_rounds, read_each, together};
+use crate::search::{Answers, confirmed};
 
 /// At most this many query vectors are searched at a time.
 const QUERIES_MAX: usize = 16;
@@ -27,23 +28,26 @@ const CANDIDATES_MAX: usize = 1 << 20;
 struct Part {
     segment: Arc<SealedSegment>,
     rows: Option<Range<usize>>,
+    /// The number of the segment's [wave](crate::waves).
+    wave: usize,
 }
 
-/// Searches segments, fetching blocks as needed. `rows_searched` is the number of rows in all
-/// segments, including segments that were pruned.
+/// Searches segments, fetching blocks as needed. Each comes with the number of its wave.
+/// `rows_searched` is the number of rows in all segments, including segments that were pruned.
 pub(crate) async fn search(
     pool: &CpuPool,
-    segments: Vec<Arc<SealedSegment>>,
+    segments: Vec<(usize, Arc<SealedSegment>)>,
     spec: &SearchSpec,
     rows_searched: usize,
-) -> Result<Vec<Vec<Hit>>, Failure> {
+) -> Result<Answers, Failure> {
     let mut parts = Vec::new();
-    for segment in &segments {
+    for (wave, segment) in &segments {
         let divided = segment.parts_of_search(spec, PART_BYTES);
         let whole = divided.is_empty().then_some(None);
         parts.extend(divided.into_iter().map(Some).chain(whole).map(|rows| Part {
             segment: Arc::clone(segment),
             rows,
+            wave: *wave,
         }));
     }
     let per_query = parts
@@ -52,13 +56,13 @@ pub(crate) async fn search(
     let queries = (CANDIDATES_MAX / per_query.max(1)).clamp(1, QUERIES_MAX);
     let mut hits = Vec::with_capacity(spec.queries.len());
     for start in (0..spec.queries.len()).step_by(queries) {
-        let spec = with_queries(spec, start..spec.queries.len().min(start + queries));
-        let found = if spec.group_by.is_some() {
-            grouped(pool, segments.clone(), spec).await?
+        let spec = Arc::new(spec.with_queries(start..spec.queries.len().min(start + queries)));
+        if spec.group_by.is_some() {
+            let segments = segments.iter().map(|(_, it)| Arc::clone(it)).collect();
+            hits.extend(grouped(pool, segments, spec).await?.into_iter().map(Some));
         } else {
-            nearest(pool, &parts, spec, rows_searched).await?
-        };
-        hits.extend(found);
+            hits.extend(nearest(pool, &parts, spec, rows_searched).await?);
+        }
     }
     Ok(hits)
 }
@@ -84,35 +88,57 @@ async fn nearest(
     parts: &[Part],
     spec: Arc<SearchSpec>,
     rows_searched: usize,
-) -> Result<Vec<Vec<Hit>>, Failure> {
-    let mut reads = Vec::with_capacity(parts.len());
-    for part in parts {
-        let own = Arc::clone(&part.segment);
-        let part = part.clone();
-        let spec = Arc::clone(&spec);
-        reads.push(in_rounds(pool, vec![own], move |cancel| {
-            let found = part.candidates(&spec, rows_searched, cancel)?;
-            Ok((Arc::clone(&part.segment), found))
-        }));
+) -> Result<Answers, Failure> {
+    let mut found: Vec<(usize, Arc<SealedSegment>, Candidates)> = Vec::new();
+    let mut bounds = Bounds::new(&spec);
+    for wave in 0..=parts.last().map_or(0, |part| part.wave) {
+        for (_, _, candidates) in found.iter().filter(|(own, ..)| own + 1 == wave) {
+            bounds.add_candidates(candidates);
+        }
+        let bounds = Arc::new(bounds.clone());
+        let mut reads = Vec::new();
+        for part in parts.iter().filter(|part| part.first_wave() == wave) {
+            let own = Arc::clone(&part.segment);
+            let part = part.clone();
+            let (spec, bounds) = (Arc::clone(&spec), Arc::clone(&bounds));
+            reads.push(in_rounds(pool, vec![own], move |cancel| {
+                let found = part.candidates(&spec, rows_searched, &bounds, cancel)?;
+                Ok((part.wave, Arc::clone(&part.segment), found))
+            }));
+        }
+        found.extend(together(reads).await?);
     }
-    let found = Arc::new(together(reads).await?);
+    let found = found
+        .into_iter()
+        .map(|(_, segment, found)| (segment, found));
+    let found = Arc::new(Vec::from_iter(found));
     let mut comparisons = Vec::with_capacity(spec.queries.len());
     for query in 0..spec.queries.len() {
         let segments = parts.iter().map(|part| Arc::clone(&part.segment)).collect();
         let found = Arc::clone(&found);
-        let spec = with_queries(&spec, query..query + 1);
+        let spec = spec.with_queries(query..query + 1);
         comparisons.push(in_rounds(pool, segments, move |cancel| {
             compare(&found, query, &spec, cancel)
         }));
     }
-    together(comparisons).await
+    Ok(confirmed(together(comparisons).await?, &bounds, &spec))
 }
 
 impl Part {
+    /// The wave with which the search of this part begins.
+    fn first_wave(&self) -> usize {
+        if self.segment.is_read_by_ranges() {
+            0
+        } else {
+            self.wave
+        }
+    }
+
     fn candidates(
         &self,
         spec: &SearchSpec,
         rows_searched: usize,
+        bounds: &Bounds,
         cancel: &Cancel,
     ) -> Result<Candidates, SegmentError> {
         let started = Instant::now();
@@ -120,9 +146,7 @@ impl Part {
         let prefetch = |ranges: &mut dyn Iterator<Item = &[u8]>| prefetcher.prefetch(ranges);
         let found = match self.rows.clone() {
             Some(rows) => self.segment.search_part(spec, rows, cancel)?,
-            None => {
-                (self.segment).candidates(spec, rows_searched, &Bounds::NONE, &prefetch, cancel)?
-            }
+            None => (self.segment).candidates(spec, rows_searched, bounds, &prefetch, cancel)?,
         };
         explain(spec, [found.work], started);
         Ok(found)
@@ -148,13 +172,6 @@ fn compare(
     })?;
     explain(spec, own.iter().map(|candidates| candidates.work), started);
     Ok(hits.pop().unwrap_or_default())
-}
-
-fn with_queries(spec: &SearchSpec, queries: Range<usize>) -> Arc<SearchSpec> {
-    Arc::new(SearchSpec {
-        queries: spec.queries[queries].into(),
-        ..spec.clone()
-    })
 }
 
 /// Reports the work of a step's last round, with its time divided among the segments.

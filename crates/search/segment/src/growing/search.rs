@@ -272,7 +272,9 @@ impl GrowingSegment {
         let work = SearchWork {
             segment: self.id,
             is_growing: true,
-            method: if !is_exact || searched.iter().any(|part| part.codes.is_some()) {
+            method: if !is_exact {
+                Method::SignScan
+            } else if searched.iter().any(|part| part.codes.is_some()) {
                 Method::CodeScan
             } else if searched.is_empty() {
                 Method::Skipped

@@ -43,6 +43,12 @@ impl Beam {
             hits_max: part(spec.top_k, share) + 1,
         })
     }
+
+    /// How many rows a graph returns with this share, and for how many it must reach the recall target.
+    pub(super) fn limits(beam: Option<Self>, spec: &SearchSpec) -> (usize, usize) {
+        let k = spec.top_k;
+        beam.map_or((k, k), |beam| (beam.hits_max.min(k), beam.limit))
+    }
 }
 
 /// Returns how many of `whole` items to expect in a segment with this `share` of the rows, plus a

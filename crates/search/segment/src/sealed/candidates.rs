@@ -26,7 +26,7 @@ pub type Prefetch<'a> = &'a dyn Fn(&mut dyn Iterator<Item = &[u8]>);
 #[derive(Debug)]
 pub struct Candidates {
     /// The candidates of each query vector.
-    pub(super) lists: Vec<Estimates>,
+    pub(crate) lists: Vec<Estimates>,
     /// If the segment supplies this many of a query's hits, it is searched again with the full
     /// beam.
     pub(super) hits_max: usize,
@@ -93,10 +93,7 @@ pub fn best_of_candidates(
         all(outcomes.map(|((segment, candidates), outcome)| {
             candidates.work.distances += outcome.compared;
             if outcome.is_unsure || outcome.hits.len() >= candidates.hits_max {
-                let alone = SearchSpec {
-                    queries: [query.clone()].into(),
-                    ..spec.clone()
-                };
+                let alone = spec.with_queries(at..at + 1);
                 let (hits, work) = segment.search_explained(&alone, cancel)?;
                 candidates.work.method = candidates.work.method.max(work.method);
                 candidates.work.distances += work.distances;

@@ -41,10 +41,4 @@ impl SealedSegment {
         }
         Ok(())
     }
-
-    fn index_of_search(&self, spec: &SearchSpec) -> Option<&VectorIndex> {
-        self.indexes
-            .iter()
-            .find_map(|index| index.vectors(spec.field, spec.metric))
-    }
 }

@@ -1,10 +1,11 @@
-//! Decides whether a vector search uses an index, and estimates what it costs.
+//! Decides whether a vector search uses an index, and estimates what it costs. The choice between a walk
+//! and the scans is that of [`holdfast_index::method`].
 
-use holdfast_index::{BATCH_QUERIES, HnswEffort, IvfIndex};
+use holdfast_index::{BATCH_QUERIES, HnswEffort, IvfIndex, is_too_small_for_index};
 
 use super::{SealedSegment, beam::Beam, indexes::VectorIndex, visibility::RowSet};
 use crate::{
-    SearchParams, SearchSpec,
+    BoundUse, SearchParams, SearchSpec,
     vectors::{LazyCodes, UNDERIVED_COST, VectorColumn},
 };
 
@@ -13,15 +14,9 @@ pub(super) const FLAT_ROWS: usize = 4_096;
 /// A search is large from this number of rows in all its segments. Many small segments, such as those
 /// of many partitions, would otherwise be compared row by row.
 const LARGE_SEARCH_ROWS: usize = 4 * FLAT_ROWS;
-/// With fewer passing rows than this, comparing their vectors is as fast as comparing codes first.
-const FLAT_PASSING: usize = 128;
 /// If less than this share of the rows passes the filter, an exact scan replaces the inverted
 /// lists, which would mostly yield failing rows.
 const FLAT_SHARE: f64 = 0.04;
-/// About how many rows a walk compares for each slot in its beam.
-const ROWS_PER_EF: usize = 16;
-/// How many times faster a row is compared by its 8-bit codes than by its vector.
-const CODES_PER_VECTOR: usize = 3;
 /// How many times faster a row is compared by its 1-bit IVF code than by its vector.
 const BIT_CODES_PER_VECTOR: usize = 16;
 
@@ -80,15 +75,10 @@ impl SealedSegment {
                 scanned.min(vectors) / BIT_CODES_PER_VECTOR + 4 * spec.top_k
             }
             Plan::Index(VectorIndex::Hnsw(graph)) => {
-                let limit =
-                    Beam::of(spec, live, rows_searched).map_or(spec.top_k, |beam| beam.limit);
-                let walked = match graph_effort(spec, limit) {
-                    HnswEffort::Recall(target) => graph.cost_of_target(target, passing),
-                    HnswEffort::Beam(ef) => {
-                        ef.max(limit).saturating_mul(ROWS_PER_EF * rows / passing)
-                    }
-                };
-                graph.search_cost(walked, passing, limit) / CODES_PER_VECTOR
+                let (wanted, limit) = Beam::limits(Beam::of(spec, live, rows_searched), spec);
+                let filtered = (passing < rows).then_some(passing.min(vectors));
+                let choice = graph.choose(wanted, graph_effort(spec, limit), filtered);
+                column.compared_in(choice.nanos)
             }
             Plan::Index(VectorIndex::Sparse(_) | VectorIndex::MinHash(..)) => return None,
         };
@@ -110,6 +100,23 @@ impl SealedSegment {
             .iter()
             .position(|(id, _)| *id == spec.field)?;
         (spec.queries.len() <= BATCH_QUERIES / 2).then(|| &self.codes[at])
+    }
+
+    /// How a search of this segment gains from the bounds of others.
+    #[must_use]
+    pub fn bound_use(&self, spec: &SearchSpec) -> BoundUse {
+        match self.index_of_search(spec).filter(|_| !spec.params.exact) {
+            None => BoundUse::Scan,
+            Some(VectorIndex::Hnsw(_)) => BoundUse::Graph,
+            Some(VectorIndex::Ivf(_) | VectorIndex::Sparse(_) | VectorIndex::MinHash(..)) => {
+                BoundUse::None
+            }
+        }
+    }
+
+    pub(super) fn index_of_search(&self, spec: &SearchSpec) -> Option<&VectorIndex> {
+        let mut indexes = self.indexes.iter();
+        indexes.find_map(|index| index.vectors(spec.field, spec.metric))
     }
 
     /// The plan for a search of this segment alone.
@@ -135,21 +142,19 @@ impl SealedSegment {
         if passing == 0 || spec.top_k == 0 {
             return Plan::Nothing;
         }
-        let mut indexes = self.indexes.iter();
-        let Some(index) = indexes.find_map(|index| index.vectors(spec.field, spec.metric)) else {
+        let Some(index) = self.index_of_search(spec) else {
             return Plan::Flat;
         };
-        let is_small = vectors < FLAT_ROWS && rows_searched < LARGE_SEARCH_ROWS;
-        let few = match index {
-            // The index itself chooses between a walk and a scan of its codes.
-            VectorIndex::Hnsw(_) | VectorIndex::Ivf(_) => is_small || passing < FLAT_PASSING,
-            VectorIndex::MinHash(..) => passing < FLAT_PASSING,
+        let is_skipped = match index {
+            VectorIndex::Hnsw(_) | VectorIndex::Ivf(_) => {
+                vectors < FLAT_ROWS && rows_searched < LARGE_SEARCH_ROWS
+            }
+            VectorIndex::MinHash(..) => false,
             VectorIndex::Sparse(_) => {
                 passing < FLAT_ROWS || (passing as f64) < FLAT_SHARE * vectors as f64
             }
         };
-        // If `top_k` is half of the passing rows or more, an index would visit most rows anyway.
-        if few || spec.params.exact || spec.top_k >= passing / 2 {
+        if is_skipped || spec.params.exact || is_too_small_for_index(passing, spec.top_k) {
             Plan::Flat
         } else {
             Plan::Index(index)

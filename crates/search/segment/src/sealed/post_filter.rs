@@ -13,6 +13,8 @@ use crate::{
     rows, table,
 };
 
+/// In a smaller segment, all rows are tested before the search.
+const ROWS_MIN: usize = 4_096;
 /// The number of rows from which the share of passing rows is estimated.
 const SAMPLE_ROWS: usize = 32;
 /// Minimum number of sampled rows that must pass for post-filtering. Otherwise the filter is
@@ -53,8 +55,7 @@ impl SealedSegment {
         let filter = spec.filter.as_deref()?;
         let schema = self.schema();
         if self.is_read_by_ranges()
-            || self.indexes.is_empty()
-            || self.len() < super::plan::FLAT_ROWS
+            || self.len() < ROWS_MIN
             || self.core.filters.get(filter, schema.version).is_some()
             || self.core.dictionaries.is_build_due(filter, &schema)
         {

@@ -238,8 +238,12 @@ impl SealedSegment {
         prefetch: Prefetch<'_>,
         cancel: &Cancel,
     ) -> Result<Option<Candidates>, SegmentError> {
-        let is_by_row = column.lists().is_none();
-        let Some(filter) = is_by_row.then(|| self.post_filter(spec, cancel)).flatten() else {
+        let is_exact = || {
+            let plan = self.plan(spec, column, &RowSet::All);
+            VectorSearch::new(spec, column, RowSet::All, plan, cancel).is_exact()
+        };
+        let may_pay = spec.filter.is_some() && column.lists().is_none() && !is_exact();
+        let Some(filter) = may_pay.then(|| self.post_filter(spec, cancel)).flatten() else {
             return Ok(None);
         };
         let trace = FilterTrace::sealed(spec, self.id());
@@ -253,7 +257,7 @@ impl SealedSegment {
         let allowed = filter.narrow(allowed);
         let plan = self.plan(spec, column, &allowed);
         let mut search = VectorSearch::new(spec, column, allowed, plan, cancel);
-        if !matches!(search.plan, Plan::Index(_)) && !search.scans_signs(spec.top_k) {
+        if search.is_exact() {
             return Ok(None);
         }
         search.prefetch = if_needed(prefetch);

@@ -73,6 +73,11 @@ impl<'a> VectorSearch<'a> {
             && self.column.is_scanned_by_signs(self.spec, self.passing, k)
     }
 
+    /// Whether the search compares all allowed rows, with neither an index nor 1-bit codes.
+    pub(super) fn is_exact(&self) -> bool {
+        !matches!(self.plan, Plan::Index(_)) && !self.scans_signs(self.spec.top_k)
+    }
+
     /// Gets the codes for an exact search. Without codes, prefetches the vectors if only a few pass
     /// the filter.
     pub(super) fn prepare_scan(&mut self, codes: Option<&'a LazyCodes>, prefetch: Prefetch<'_>) {
@@ -104,7 +109,7 @@ impl<'a> VectorSearch<'a> {
             return Ok(hits.into());
         }
         let k = self.spec.top_k;
-        let (wanted, limit) = beam.map_or((k, k), |beam| (beam.hits_max.min(k), beam.limit));
+        let (wanted, limit) = Beam::limits(beam, self.spec);
         if matches!(self.plan, Plan::Flat) {
             return self.flat(query, k, bound).map(Estimates::from);
         }
@@ -259,7 +264,7 @@ impl<'a> VectorSearch<'a> {
             .as_deref()
             .map_or(AllowedRows::All, AllowedRows::Bits);
         if self.scans_signs(k) {
-            self.count(Method::CodeScan, self.passing as u64);
+            self.count(Method::SignScan, self.passing as u64);
             let mut scan = ColumnScan::new(self.spec);
             scan.add(self.column, allow, 0)?;
             let encoder = self.column.sign_encoder(self.spec.metric)?;

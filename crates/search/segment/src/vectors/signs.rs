@@ -121,7 +121,12 @@ impl VectorColumn {
     /// The cost of a scan by derived 1-bit codes of `passing` of `rows` vectors like these, in
     /// comparisons of full vectors.
     pub(crate) fn sign_scan_cost(&self, rows: usize, passing: usize, k: usize) -> usize {
-        self.scan_shape(passing, k).nanos(rows) * ELEMENTS_PER_NANOSECOND / self.dim
+        self.compared_in(self.scan_shape(passing, k).nanos(rows))
+    }
+
+    /// How many of these vectors are compared in this time.
+    pub(crate) fn compared_in(&self, nanos: u64) -> usize {
+        (nanos as usize).saturating_mul(ELEMENTS_PER_NANOSECOND) / self.dim
     }
 
     fn scan_shape(&self, passing: usize, k: usize) -> ScanShape {
@@ -129,7 +134,6 @@ impl VectorColumn {
             dim: self.dim,
             passing,
             k,
-            by_bytes: false,
         }
     }
 

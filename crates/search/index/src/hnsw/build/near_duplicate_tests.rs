@@ -6,7 +6,7 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use super::*;
 use crate::{
-    AllowedRows, BitSet, DistanceRange, HnswIndex, QueryVector, SearchMethod, flat_search,
+    AllowedRows, BitSet, DistanceRange, Forced, HnswIndex, QueryVector, SearchMethod, flat_search,
     lay_out_fast,
 };
 
@@ -88,11 +88,13 @@ fn check(index: &HnswIndex, data: &VectorData<'_>, rows: &[f32], what: &str) {
     let members = (1..=3).flat_map(|group| (group..ROWS).step_by(9 * EVERY));
     for member in members {
         let query = &QueryVector::F32(rows[member * DIM..][..DIM].to_vec());
-        for (allow, method) in [
-            (AllowedRows::All, SearchMethod::Graph),
-            (AllowedRows::Bits(&later), SearchMethod::Graph),
-            (AllowedRows::Bits(&few), SearchMethod::CodeScan),
+        for (allow, is_walk) in [
+            (AllowedRows::All, true),
+            (AllowedRows::Bits(&later), true),
+            (AllowedRows::Bits(&few), false),
         ] {
+            let scan = Forced::Method(SearchMethod::CodeScan);
+            let index = index.forced(if is_walk { Forced::Walk } else { scan });
             let what = format!("{what} by {metric}, {:?}, row {member}", index.layout());
             // Pages of an iterator.
             let mut within = DistanceRange::ALL;
@@ -101,7 +103,10 @@ fn check(index: &HnswIndex, data: &VectorData<'_>, rows: &[f32], what: &str) {
                 let found = index.search_explained(data, query, 10, 16, allow, &within, cancel);
                 let (hits, stats) = found.unwrap();
                 assert_eq!(hits, exact, "{what}, page {page}");
-                assert!(page > 0 || stats.method == method, "{what}: {stats:?}");
+                assert!(
+                    page > 0 || stats.method.is_walk() == is_walk,
+                    "{what}: {stats:?}"
+                );
                 within.from = Bound::Included(exact[9].distance);
             }
         }

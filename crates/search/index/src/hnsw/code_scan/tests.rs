@@ -11,8 +11,9 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use super::*;
 use crate::{
-    BitSet, Cancel, DistanceRange, HnswParams, QueryVector, RecallTarget, SignCodes, VectorData,
-    build_hnsw, flat_search, kernel::with_distance, rows::float_query, sign_scan::tests::no_memory,
+    BitSet, Cancel, DistanceRange, Forced, HnswIndex, HnswParams, QueryVector, RecallTarget,
+    SignCodes, VectorData, build_hnsw, flat_search, kernel::with_distance, rows::float_query,
+    sign_scan::tests::no_memory,
 };
 
 /// Number of rows, chosen so that the last block is not full.
@@ -25,6 +26,14 @@ struct Rows {
     queries: &'static [f32],
     index: HnswIndex,
     cancel: Cancel,
+}
+
+fn scan_for(dim: usize) -> SearchMethod {
+    if dim < 64 {
+        SearchMethod::CodeScan
+    } else {
+        SearchMethod::SignScan
+    }
 }
 
 impl Rows {
@@ -54,6 +63,7 @@ impl Rows {
             &Cancel::new(),
         );
         let index = HnswIndex::open(built.unwrap().into()).unwrap();
+        let index = index.forced(Forced::Method(scan_for(dim)));
         Self {
             data,
             queries,
@@ -126,7 +136,7 @@ impl Rows {
                 assert!(search.allows(candidate.node) && seen.insert(candidate.node));
             }
             let (hits, stats) = with_distance(&self.data, &query, metric, search).unwrap();
-            assert_eq!(stats.method, SearchMethod::CodeScan);
+            assert_eq!(stats.method, scan_for(index.dim()));
             let exact = self.exact(&query, allow);
             found += exact.iter().filter(|hit| hits.exact.contains(hit)).count();
         }
@@ -172,7 +182,7 @@ impl Rows {
                 .copied()
                 .filter(|it| within.contains(it.distance));
             assert_eq!(hits, Vec::from_iter(rest.take(PAGE)));
-            assert_eq!(stats.method, SearchMethod::CodeScan);
+            assert_eq!(stats.method, scan_for(index.dim()));
             // A scan counts one distance for each code, and one for each vector.
             vectors_read += stats.distances as usize - all.len();
         }
@@ -270,6 +280,7 @@ fn a_scan_finds_the_same_in_any_blocks_also_if_vectors_are_null() {
     let index = HnswIndex::open(built.unwrap().into()).unwrap();
     rows.derive_sign_codes();
     let index = index.with_sign_codes(rows.index.signs.clone());
+    let index = index.forced(Forced::Method(SearchMethod::SignScan));
     let within = &DistanceRange::ALL;
     let search = |allow| {
         index

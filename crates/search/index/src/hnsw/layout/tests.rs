@@ -66,6 +66,7 @@ fn search(
     allow: AllowedRows<'_>,
     within: &DistanceRange,
 ) -> Vec<Neighbor> {
+    let index = crate::hnsw::tests::walking_if_plain(index, allow, within);
     let hits = index.search(data, query, 10, ef, allow, within, &Cancel::new());
     hits.unwrap()
 }
@@ -197,16 +198,22 @@ fn a_search_tells_its_method_and_counts_its_distances() {
     let rows = clustered(&mut StdRng::seed_from_u64(50), n, dim, 0.0);
     let data = VectorData::F32 { dim, data: &rows };
     let query = QueryVector::F32(rows[..dim].to_vec());
-    let few = BitSet::from_rows(&(0..200).collect(), n);
+    let few = BitSet::from_rows(&(0..600).collect(), n);
     let (compact, fast) = build(&data, None, Metric::L2, 16);
-    for index in [HnswIndex::open(compact.into()).unwrap(), open_fast(fast)] {
+    for (index, walk) in [
+        (
+            HnswIndex::open(compact.into()).unwrap(),
+            SearchMethod::CodeWalk,
+        ),
+        (open_fast(fast), SearchMethod::RankedWalk),
+    ] {
         for (ef, allow, method, distances) in [
-            (20, AllowedRows::All, SearchMethod::Graph, 100..=2000),
+            (20, AllowedRows::All, walk, 100..=2000),
             (
                 20,
                 AllowedRows::Bits(&few),
                 SearchMethod::CodeScan,
-                210..=230,
+                610..=630,
             ),
             (n, AllowedRows::All, SearchMethod::ExactScan, 4000..=4000),
         ] {

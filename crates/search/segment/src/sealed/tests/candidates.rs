@@ -12,8 +12,12 @@ const ROWS: i64 = 1_500;
 /// A total row count that is large enough for small segments to use their graphs.
 const LARGE: usize = 1 << 20;
 
-/// Segments with graphs. All rows of the last one have one of two vectors.
 fn segments(schema: &Arc<CollectionSchema>, metric: Metric) -> Vec<SealedSegment> {
+    segments_of(ROWS, schema, metric)
+}
+
+/// Segments with graphs of `count` rows. All rows of the last one have one of two vectors.
+fn segments_of(count: i64, schema: &Arc<CollectionSchema>, metric: Metric) -> Vec<SealedSegment> {
     let build = IndexBuild::Hnsw {
         metric,
         params: HnswParams {
@@ -23,7 +27,7 @@ fn segments(schema: &Arc<CollectionSchema>, metric: Metric) -> Vec<SealedSegment
         layout: HnswLayout::Compact,
     };
     let segment = |id: i64| {
-        let keys: Vec<i64> = (id * ROWS..(id + 1) * ROWS).collect();
+        let keys: Vec<i64> = (id * count..(id + 1) * count).collect();
         let mut batch = rows(schema, &keys, 5);
         if id == SEGMENTS - 1 {
             let two: Vec<i64> = keys.iter().map(|key| key % 2).collect();
@@ -89,7 +93,7 @@ fn many_segments_compare_about_as_many_vectors_as_one_and_lose_no_hit() {
 
         let ordinary = &segments[..segments.len() - 1];
         let (hits, work, named) = together(ordinary, &spec, LARGE);
-        assert_eq!(work[0].method, Method::Graph);
+        assert_eq!(work[0].method, Method::CodeScan);
         assert!((20 * 10..20 * 15).contains(&named), "{named} vectors");
         // Equal hits have equal distances, bit for bit.
         let exact = exactly(ordinary, &spec);
@@ -130,16 +134,20 @@ fn many_segments_compare_about_as_many_vectors_as_one_and_lose_no_hit() {
 fn segments_share_the_hits_unless_one_has_them_all() {
     let schema = dense();
     let v = schema.field("v").unwrap();
-    let segments = segments(&schema, Metric::L2);
+    // Smaller segments would be scanned.
+    let count = 6_000;
+    let segments = segments_of(count, &schema, Metric::L2);
     let ordinary = &segments[..segments.len() - 1];
     let mut shared = search_spec(v, Metric::L2, 10);
     shared.queries = (0..20).map(|seed| query_vector(v, seed)).collect();
-    let whole = shared.clone();
+    let mut whole = shared.clone();
+    whole.params.ef = Some(40);
     // With a higher recall target, such small segments might be scanned.
     shared.params.recall = Some(0.7);
     let distances = |work: &[SearchWork]| work.iter().map(|w| w.distances).sum::<u64>();
 
-    let (hits, work, _) = together(ordinary, &shared, 16 * ROWS as usize);
+    let (hits, work, _) = together(ordinary, &shared, 16 * count as usize);
+    assert_eq!(work[0].method, Method::CodeWalk);
     let narrow = distances(&work);
     let wide = distances(&together(ordinary, &whole, LARGE).1);
     assert!(4 * narrow < 3 * wide, "{narrow} and {wide} distances");
@@ -208,4 +216,27 @@ fn a_search_with_a_lower_bound_compares_codes_and_prefetches_the_vectors_of_its_
         (10..work[0].distances / 10).contains(&(named as u64)),
         "{named} vectors"
     );
+}
+
+#[test]
+fn a_bound_from_estimates_is_confirmed_unless_they_were_too_near() {
+    let schema = dense();
+    let segments = &segments(&schema, Metric::L2)[..2];
+    let spec = search_spec(schema.field("v").unwrap(), Metric::L2, 10);
+    let exact = exactly(segments, &spec).remove(0);
+    let first = segments[0].candidates(&spec, LARGE, &Bounds::NONE, &|_| (), &Cancel::new());
+    let mut first = first.unwrap();
+    let bounds_of = |candidates: &Candidates| {
+        let mut bounds = Bounds::new(&spec);
+        bounds.add_candidates(candidates);
+        bounds
+    };
+    let bounds = bounds_of(&first);
+    assert!(bounds.of(0).is_finite() && bounds.is_confirmed(0, &exact, &spec));
+    // Hits are missing if two segments have the same key.
+    assert!(!bounds.is_confirmed(0, &exact[..9], &spec));
+    for estimate in &mut first.lists[0].estimated {
+        (estimate.distance, estimate.margin) = (exact[0].distance, 0.0);
+    }
+    assert!(!bounds_of(&first).is_confirmed(0, &exact, &spec));
 }

@@ -67,7 +67,7 @@ fn the_hits_of_a_growing_segment_depend_neither_on_its_codes_nor_on_its_chunks()
     let (_, no_memory) = spare(0);
     let answers = searches().map(|spec| {
         let (mut hits, work) = chunked.search_explained(&spec, &cancel).unwrap();
-        assert_eq!(work.method, Method::CodeScan);
+        assert_eq!(work.method, Method::SignScan);
         assert_eq!(whole.search(&spec, &no_memory).unwrap(), hits);
         let mut exact = whole.search(&exactly(&spec), &no_memory).unwrap();
         (hits.remove(0), exact.remove(0))
@@ -95,7 +95,11 @@ fn the_hits_of_a_sealed_segment_do_not_depend_on_its_codes_and_stay_within_a_bou
     let answers = searches().map(|spec| {
         let hits = search(&coded, &spec, &Bounds::NONE, cancel);
         assert_eq!(search(&uncoded, &spec, &Bounds::NONE, &no_memory), hits);
-        let bounds = Bounds::of_hits(std::slice::from_ref(&hits), 3);
+        let mut bounds = Bounds::new(&SearchSpec {
+            top_k: 3,
+            ..spec.clone()
+        });
+        bounds.add_hits(std::slice::from_ref(&hits));
         let near = search(&coded, &spec, &bounds, cancel);
         assert!(near.iter().all(|hit| hits[..3].contains(hit)));
         assert_eq!(search(&uncoded, &spec, &bounds, &no_memory), near);
@@ -146,6 +150,6 @@ fn codes_are_completed_after_a_scan_and_serve_the_graph_that_arrives() {
     let mut spec = spec;
     spec.params.ef = Some(200);
     let found = indexed.candidates(&spec, 1 << 20, &Bounds::NONE, &|_| (), &cancel);
-    assert_eq!(found.unwrap().work.method, Method::CodeScan);
+    assert_eq!(found.unwrap().work.method, Method::SignScan);
     assert_eq!(memory.used.load(Relaxed), bytes);
 }
