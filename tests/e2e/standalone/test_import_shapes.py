@@ -74,11 +74,14 @@ def test_arrays_and_sparse_vectors_of_postgres(shell, write, name):
     assert shell("query", name, "--fields", "*") == [{"id": 1, "tags": ["a", "b c"], "terms": {"0": 0.5, "8": 2.0}}]
 
 
-def test_a_sparse_vector_with_many_entries_hides_no_dense_one(shell, tmp_path, name):
-    terms = [{"indices": list(range(200 + key)), "values": [0.5] * (200 + key)} for key in range(2)]
-    pq.write_table(pa.table({"id": [0, 1], "terms": terms}), file := tmp_path / f"{name}.parquet")
+@pytest.mark.parametrize("key", ["sparse", "terms"])
+def test_a_sparse_vector_with_many_entries_is_not_taken_for_a_hidden_dense_one(shell, tmp_path, name, key):
+    values = [{"indices": list(range(200 + row)), "values": [0.5] * (200 + row)} for row in range(2)]
+    pq.write_table(pa.table({"id": [0, 1], key: values}), file := tmp_path / f"{name}.parquet")
     assert shell("import", file)["written"] == 2
-    assert column(shell, name, "terms") == [{str(index): 0.5 for index in it["indices"]} for it in terms]
+    vectors = [{str(index): 0.5 for index in it["indices"]} for it in values]
+    # Only a name that suggests vectors decides the type.
+    assert column(shell, name, key) == (vectors if key == "sparse" else values)
 
 
 def test_an_array_is_joined_with_a_table_of_its_length(shell, tmp_path, name):

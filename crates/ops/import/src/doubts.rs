@@ -115,9 +115,16 @@ pub(crate) fn check(
             with_type("float_vector"),
             with_type("json")
         );
-        // The values of a sparse vector are a long list of floats too, but they are searchable.
-        let lacks_vectors = !has_dense_vectors && !field.data_type.is_vector();
-        match column.vector_path.as_deref().filter(|_| lacks_vectors) {
+        // The values of a sparse vector are a long list of floats, but no dense vector.
+        let is_sparse = column.has_only(&[Kind::Sparse]);
+        if is_sparse && column.vector_path.is_some() && field.data_type == DataType::Json {
+            notes.push(format!(
+                "Column {name:?} stays JSON, although it looks like sparse vectors. {} makes it searchable.",
+                with_type("sparse_float_vector")
+            ));
+        }
+        let path = column.vector_path.as_deref();
+        match path.filter(|_| !has_dense_vectors && !is_sparse) {
             Some("") => bail!(
                 "column {name:?} has texts that look like vectors. Decide with {} or {}",
                 with_type("float_vector"),
