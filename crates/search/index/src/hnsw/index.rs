@@ -1,5 +1,7 @@
 //! Opens the file, validates it, and searches.
 
+mod choice;
+
 use std::{
     cell::{Cell, RefCell},
     ops::Bound,
@@ -34,7 +36,7 @@ use crate::{
         lookup::{BITS_MAX, BITS_STEP, LookupQuery, ROWS, TAIL},
         with_distance,
     },
-    method::{BeamWidth, Choice, Forced, GraphCodes, SearchShape},
+    method::Forced,
     rotation::{PASSES, rotate},
     search::{Cancel, Cancelled, DistanceRange, Neighbor, SearchMethod, SearchStats},
     sign_scan::SignCodes,
@@ -469,63 +471,6 @@ impl HnswIndex {
         let wanted = Wanted::Hits(within, read_ahead);
         let (found, stats) = self.run(data, query, k, effort, allow, wanted, cancel)?;
         Ok((found.exact, stats))
-    }
-
-    /// The same index, whose searches do not choose their method by its cost. This is for tests and
-    /// benchmarks. Searches that are promised to be exact remain so.
-    #[must_use]
-    pub fn forced(&self, forced: Forced) -> Self {
-        Self {
-            forced: Some(forced),
-            ..self.clone()
-        }
-    }
-
-    /// The method and the cost of a search for `k` hits. `passing` is the number of allowed rows, or
-    /// `None` for [`AllowedRows::All`]. Before [`Self::prepare`], the search may still choose otherwise.
-    #[must_use]
-    pub fn choose(&self, k: usize, effort: HnswEffort, passing: Option<usize>) -> Choice {
-        let effort = match (effort, self.prepared.1.get()) {
-            (HnswEffort::Beam(ef), Some(tuning)) => HnswEffort::Beam(tuning.width(k, ef)),
-            (HnswEffort::Beam(ef), None) => HnswEffort::Beam(ef.max(k)),
-            (target, _) => target,
-        };
-        let shape = self.shape(k, k, effort, passing);
-        let mut choice = shape.choose();
-        if choice.method == SearchMethod::SignScan && !self.signs.are_derived(self.metric) {
-            // Such a scan compares all 8-bit codes, and derives 1-bit codes for as long again.
-            choice.nanos = 2 * shape.by(SearchMethod::CodeScan).nanos;
-        }
-        choice
-    }
-
-    /// The shape of a search for `k` hits. With a recall target, its walk keeps `wanted` allowed rows.
-    pub(super) fn shape(
-        &self,
-        k: usize,
-        wanted: usize,
-        effort: HnswEffort,
-        passing: Option<usize>,
-    ) -> SearchShape {
-        let blocks_serve = self.prepared.1.get().is_none_or(|it| it.blocks_serve);
-        SearchShape {
-            rows: self.len,
-            passing,
-            limit: k,
-            dim: self.dim,
-            forced: self.forced,
-            codes: match (&self.codes, &self.neighbours) {
-                (None, _) => GraphCodes::None,
-                (Some(_), Some(_)) if blocks_serve => GraphCodes::Blocks,
-                (Some(_), _) => GraphCodes::Bytes,
-            },
-            width: match effort {
-                HnswEffort::Beam(width) => BeamWidth::Fixed(width),
-                HnswEffort::Recall(target) => {
-                    self.expected_width(target, wanted, passing.unwrap_or(self.len))
-                }
-            },
-        }
     }
 
     /// Returns the candidates that [`Self::search`] would rescore, with estimated distances.
