@@ -11,6 +11,7 @@
 //! | [`write`]  | encodes the lists, and writes the file                         |
 //! | [`index`]  | opens the file and validates it                                |
 //! | [`ranged`] | reads lists one by one, if the file is read by ranges          |
+//! | [`ranking`] | orders the lists for a query                                  |
 //! | [`probe`]  | chooses and scans lists: the candidates, without their vectors |
 //! | [`calibrate`] | measures when a search has scanned enough lists for a recall |
 //! | [`search`] | one search: candidates, then exact distances                   |
@@ -21,6 +22,7 @@ mod index;
 mod kmeans;
 mod probe;
 mod ranged;
+mod ranking;
 mod search;
 mod space;
 mod write;

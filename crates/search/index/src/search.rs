@@ -21,12 +21,20 @@ pub struct Neighbor {
     pub distance: f32,
 }
 
+impl Neighbor {
+    /// One integer with the order of [`f32::total_cmp`] and then of rows. Sorting by it needs no branches.
+    #[inline(always)]
+    fn key(self) -> u64 {
+        let bits = self.distance.to_bits();
+        let flipped = (bits.cast_signed() >> 31).cast_unsigned() | 1 << 31;
+        u64::from(bits ^ flipped) << 32 | u64::from(self.row)
+    }
+}
+
 impl Ord for Neighbor {
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
-        self.distance
-            .total_cmp(&other.distance)
-            .then(self.row.cmp(&other.row))
+        self.key().cmp(&other.key())
     }
 }
 

@@ -19,6 +19,9 @@ use crate::{
 
 /// Average number of rows of a list if `nlist` is not given.
 const LIST_ROWS: usize = 256;
+/// Without `nlist`, there are at most this many lists for the square root of the rows. With more, a search
+/// would spend longer on ranking the lists than it saves in scanning them.
+const LISTS_PER_ROOT: usize = 2;
 /// Minimum average number of rows of a list. In shorter ones, many slots of the blocks would be empty.
 const LIST_ROWS_MIN: usize = 64;
 /// A row is long if it is more than this many times as far from the mean as the median row.
@@ -31,7 +34,8 @@ const FIXED_BYTES: u64 = 1 << 20;
 /// Parameters for building an IVF index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IvfParams {
-    /// Number of lists, unless there are too few rows for it. `None` means one list for 256 rows.
+    /// Number of lists, unless there are too few rows for it. `None` means one list for 256 rows,
+    /// and at most twice the square root of the rows.
     pub nlist: Option<u32>,
     /// Whether the index also has 8-bit codes, so that a search reads fewer vectors.
     pub refine: bool,
@@ -60,7 +64,8 @@ impl IvfParams {
 
     /// The number of lists to aim for.
     fn lists(self, rows: usize) -> usize {
-        let asked = self.nlist.map_or(rows.div_ceil(LIST_ROWS), |n| n as usize);
+        let default = rows.div_ceil(LIST_ROWS).min(LISTS_PER_ROOT * rows.isqrt());
+        let asked = self.nlist.map_or(default, |n| n as usize);
         asked.min(rows / LIST_ROWS_MIN).max(1)
     }
 }

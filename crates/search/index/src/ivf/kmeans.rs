@@ -21,6 +21,9 @@ use crate::{
 const ROUNDS: usize = 4;
 /// Number of centroids that every row is compared with in a round.
 const NEAR_LISTS: usize = 32;
+/// Replaces [`NEAR_LISTS`] in the last round. Among vectors without clear clusters, such as those of words,
+/// a row's nearest centroid is often not near its own, and searches then scan a quarter more lists.
+const NEAR_LISTS_LAST: usize = 128;
 /// In every other round, the rows that fit worst are compared with all centroids. This is the
 /// budget for that, in comparisons per row of the index.
 const FAR_COMPARISONS: usize = 96;
@@ -185,7 +188,9 @@ pub(super) fn cluster(
     let average = rows.len().div_ceil(count);
     let mut lists = divide(points, rows, count, cancel)?;
     for round in 0..ROUNDS {
-        lists = reassign(points, &lists, round % 2 == 1, cancel)?;
+        let is_last = round + 1 == ROUNDS;
+        let near_lists = if is_last { NEAR_LISTS_LAST } else { NEAR_LISTS };
+        lists = reassign(points, &lists, near_lists, round % 2 == 1, cancel)?;
     }
     let balanced = lists.into_par_iter().map(|list| {
         let is_long = list.len() > 2 * average;
@@ -285,6 +290,7 @@ struct Move {
 fn reassign(
     points: &Points,
     lists: &[Vec<u32>],
+    near_lists: usize,
     looks_far: bool,
     cancel: &Cancel,
 ) -> Result<Vec<Vec<u32>>, Cancelled> {
@@ -295,7 +301,7 @@ fn reassign(
         nearest.expect("there is a list")
     };
     let moves = lists.par_iter().zip(0..count).map(|(list, number)| {
-        let mut near = TopK::new(NEAR_LISTS, lists.len());
+        let mut near = TopK::new(near_lists, lists.len());
         let distance = centroids.distances_to(number, &centroids);
         (0..count).for_each(|other| near.offer(distance(other)));
         let near = near.into_sorted();
@@ -320,7 +326,7 @@ fn reassign(
     });
     let moves: Vec<_> = moves.collect::<Result<_, Cancelled>>()?;
     let mut moves: Vec<Move> = moves.into_iter().flatten().collect();
-    if looks_far && lists.len() > NEAR_LISTS {
+    if looks_far && lists.len() > near_lists {
         let worst = (moves.len() * FAR_COMPARISONS / lists.len()).min(moves.len() - 1);
         moves.select_nth_unstable_by(worst, |a, b| {
             b.misfit.total_cmp(&a.misfit).then(a.row.cmp(&b.row))

@@ -12,6 +12,7 @@ use super::{
     calibrate::evidence,
     index::IvfIndex,
     kmeans::{Size, code_query, decode},
+    ranking::RankedLists,
     search::IvfSearch,
     write::{List, REFINED_TAIL},
 };
@@ -21,8 +22,9 @@ use crate::{
     estimates::Estimate,
     kernel::{
         codes::CodeQuery,
+        greater,
         lookup::{Bounds, LookupQuery, ROWS, TAIL},
-        ones, ordered, prefetch, with_wide_vectors,
+        ones, prefetch, with_wide_vectors,
     },
     ranges::ReadError,
     rows::{float_query, normalise, square},
@@ -50,8 +52,6 @@ const ROUNDING: f32 = 4e-6;
 /// Maximum number of times that a search doubles its list count because the farther lists still had
 /// a hit.
 const DOUBLINGS: usize = 2;
-/// Lists tie if their distances differ by less than this share of what all doublings would add.
-const TIE: f32 = 0.02;
 /// A search estimates at least this number of allowed rows for each hit.
 const ROWS_PER_HIT: usize = 8;
 /// When 8-bit codes must be fetched, those of at least this many further candidates are fetched too.
@@ -350,7 +350,7 @@ impl<'a> Probe<'a> {
     #[inline(always)]
     fn scan_lists(&mut self, nprobe: usize, rule: Option<Rule>) -> Result<(), ReadError> {
         let index = self.index;
-        let ranked = self.ranked_lists();
+        let mut ranked = RankedLists::new(index, &self.query.codes, self.query.size);
         let list_of = |ranked: &Neighbor| &index.lists.get()[ranked.row as usize];
         let mut read = Vec::new();
         let mut lists = nprobe.clamp(1, ranked.len().max(1));
@@ -369,7 +369,7 @@ impl<'a> Probe<'a> {
         } else {
             DOUBLINGS
         };
-        for (rank, list) in ranked.iter().enumerate() {
+        for rank in 0..ranked.len() {
             if self.seen >= self.search.passing {
                 break;
             }
@@ -383,17 +383,24 @@ impl<'a> Probe<'a> {
                         Next::Widen(step) => width_at(step),
                         Next::Scan => ranked.len(),
                     };
-                } else if doublings > 0 && self.expects_more_hits(&ranked, rank) {
+                } else if doublings > 0 && self.expects_more_hits(&mut ranked, rank) {
                     lists = 2 * rank;
                     doublings -= 1;
                 } else {
                     break;
                 }
             }
+            let list = ranked.at(rank);
             let blocks = match &index.ranged {
-                None => list_of(list).part(index.blocks.get(), self.query.point.len() + TAIL),
+                None => {
+                    let bits = self.query.point.len();
+                    let blocks_of = |list| list_of(&list).part(index.blocks.get(), bits + TAIL);
+                    // The hardware prefetches the rest of a list, but can't know where it begins.
+                    prefetch(&blocks_of(ranked.at(rank + 1))[..bits + TAIL]);
+                    blocks_of(list)
+                }
                 Some(ranged) => {
-                    if !ranged.read_codes(list_of(list), &mut read)? {
+                    if !ranged.read_codes(list_of(&list), &mut read)? {
                         // Fetch generously: another round trip costs more than lists that turn out
                         // not to be needed.
                         let by_rows = 1.25 * rows as f64 / self.search.passing as f64;
@@ -401,7 +408,7 @@ impl<'a> Probe<'a> {
                         let typical = rule.map_or(0, |it| it.typical_width().min(ranked.len()));
                         let by_lists = lists.max(typical) * (1 + doublings.min(1));
                         let end = by_lists.max(by_rows).max(rank + rank / 2 + 1);
-                        let next = &ranked[rank..end.min(ranked.len())];
+                        let next = &ranked.first(end)[rank..];
                         return Err(ReadError::Missing(
                             ranged.codes_of(next.iter().map(list_of)),
                         ));
@@ -416,37 +423,12 @@ impl<'a> Probe<'a> {
 
     /// Whether the lists after the first `scanned` may have hits. A search that names no `nprobe` was not
     /// tuned to its data, and goes on more readily.
-    fn expects_more_hits(&self, ranked: &[Neighbor], scanned: usize) -> bool {
+    fn expects_more_hits(&self, ranked: &mut RankedLists, scanned: usize) -> bool {
         let has_hit_from = |rank| self.ends.iter().any(|end| end.row as usize >= rank);
         match self.search.nprobe {
             Some(_) => has_hit_from(scanned / 2),
-            None => has_hit_from(scanned / 3) || ends_in_ties(ranked, scanned),
+            None => has_hit_from(scanned / 3) || ranked.ends_in_ties(scanned, scanned << DOUBLINGS),
         }
-    }
-
-    /// Returns the list numbers, ordered by how likely each list is to have hits.
-    #[inline(always)]
-    fn ranked_lists(&self) -> Vec<Neighbor> {
-        let index = self.index;
-        let query = &self.query;
-        let centroids = index.centroids.get().chunks_exact(query.point.len());
-        let mut ranked = Vec::with_capacity(index.lists());
-        for ((list, codes), row) in index.lists.get().iter().zip(centroids).zip(0..) {
-            let dot = query.codes.dot(codes) as f32 * query.size.step * list.step;
-            let square = query.size.square + list.square - 2.0 * dot;
-            let product = (1.0 + list.length * list.length - square) / 2.0;
-            let distance = ordered(match index.metric() {
-                Metric::Cosine => -product / list.length,
-                Metric::Ip => -product,
-                _ => square,
-            });
-            ranked.push(Neighbor { row, distance });
-        }
-        ranked.sort_unstable();
-        if index.metric() == Metric::Ip {
-            advance_wide_lists(&mut ranked, index);
-        }
-        ranked
     }
 
     #[inline(always)]
@@ -474,9 +456,21 @@ impl<'a> Probe<'a> {
                 below: (self.bound + margin_max).next_up(),
             };
             let nearer = self.query.lookup.estimate(block, bounds, &mut estimates);
-            for j in ones(nearer & allowed) {
-                let deviation = near.spread * f32::from_bits(block[bits + ROWS + j]).abs();
-                let interval = self.interval(rows[j], estimates[j], deviation, near.slack);
+            if nearer & allowed == 0 {
+                continue;
+            }
+            // Most rows have a smaller margin than the largest. Testing all at once is faster than
+            // one branch for each.
+            let factors = &block[bits + ROWS..][..ROWS];
+            let mut deviations = [0.0; ROWS];
+            let mut starts = [0.0; ROWS];
+            for j in 0..ROWS {
+                deviations[j] = near.spread * f32::from_bits(factors[j]).abs();
+                starts[j] = estimates[j] - (self.deviations * deviations[j] + near.slack);
+            }
+            let beyond = greater(&starts, &[self.bound; ROWS]);
+            for j in ones(nearer & allowed & !beyond) {
+                let interval = self.interval(rows[j], estimates[j], deviations[j], near.slack);
                 let Some((estimate, end)) = interval else {
                     continue;
                 };
@@ -612,32 +606,6 @@ impl<'a> Probe<'a> {
         self.bound = self.bound.min(coarse);
         Ok(rows)
     }
-}
-
-/// Whether the last quarter of the first `scanned` lists are all about equally far. They then hold one large
-/// group of near-duplicates, and their lack of hits says nothing about the lists behind it.
-fn ends_in_ties(ranked: &[Neighbor], scanned: usize) -> bool {
-    let distance = |rank: usize| ranked[rank.min(ranked.len() - 1)].distance;
-    let behind = distance(scanned) - distance(scanned * 3 / 4);
-    behind < TIE * (distance(scanned << DOUBLINGS) - distance(scanned))
-}
-
-/// Interleaves two orders of the lists: by the inner product with their centroid, and by the
-/// highest product that their best row may have. The first alone would miss long rows. The second
-/// alone would put every list with one long row before the list around the query.
-fn advance_wide_lists(ranked: &mut [Neighbor], index: &IvfIndex) {
-    // About how much of a list's radius its best row has in the direction of a query.
-    let reach = (3.0 / (index.space.mean.len() as f32).sqrt()).min(1.0);
-    let best_row = |(list, place): (&Neighbor, u32)| Neighbor {
-        row: place,
-        distance: ordered(list.distance - reach * index.lists.get()[list.row as usize].radius),
-    };
-    let mut by_best_row: Vec<_> = ranked.iter().zip(0..).map(best_row).collect();
-    by_best_row.sort_unstable();
-    for (list, place) in by_best_row.iter().zip(0..) {
-        ranked[list.row as usize].distance = list.row.min(place) as f32;
-    }
-    ranked.sort_unstable();
 }
 
 #[inline(always)]

@@ -173,7 +173,7 @@ impl Comparison<'_> {
             open.extend(list.estimated.iter().copied().map(candidate));
             known.extend(list.exact.iter().map(|&hit| (segment, hit)));
         }
-        open.sort_unstable_by(|a, b| a.estimate.distance.total_cmp(&b.estimate.distance));
+        let by_estimate = |a: &Open, b: &Open| a.estimate.distance.total_cmp(&b.estimate.distance);
 
         let mut size = k.max(FIRST_ROUND_MIN);
         let mut stretch = 1.0_f32;
@@ -184,23 +184,33 @@ impl Comparison<'_> {
             self.cancel.check()?;
             let bound = keep_nearest(&mut known, k);
             round.clear();
+            // IVF lists name thousands of candidates, most of which the first rounds rule out. So only
+            // those of each round are sorted.
             open.retain(|candidate| {
-                let waits = round.len() == size || candidate.is_ruled_out(bound, stretch);
-                if !waits {
+                let is_ruled_out = candidate.is_ruled_out(bound, stretch);
+                if !is_ruled_out {
                     round.push(*candidate);
                 }
-                waits
+                // An assumed margin may still grow.
+                is_ruled_out && candidate.is_assumed
             });
             if round.is_empty() {
                 break bound;
             }
+            if round.len() > size {
+                round.select_nth_unstable_by(size, by_estimate);
+                open.extend(round.drain(size..));
+            }
+            round.sort_unstable_by(by_estimate);
             // When reading by ranges, sort by row so that the rows of a block are adjacent. Rows of
             // mapped files stay in the order of their estimates.
             round.sort_by_key(|c| (c.segment, is_ranged.then_some(c.estimate.row)));
             let distances = self.distances(&round).map_err(|error| {
                 error.with_blocks(|missing| {
                     let next = open.iter().filter(|c| !c.is_ruled_out(bound, stretch));
-                    for c in next.take(2 * size + FETCHED_AHEAD) {
+                    let mut next: Vec<_> = next.copied().collect();
+                    next.sort_unstable_by(by_estimate);
+                    for c in next.iter().take(2 * size + FETCHED_AHEAD) {
                         if let Some(column) = self.columns[c.segment] {
                             missing.add(column.blocks_of_row(c.estimate.row));
                         }
