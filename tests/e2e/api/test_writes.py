@@ -250,9 +250,14 @@ def test_an_append_over_the_capacity_is_refused_and_changes_nothing(client, rich
 def test_an_upsert_into_an_auto_id_collection_answers_with_the_keys(client, name):
     client.create_collection(name, dimension=2, auto_id=True, consistency_level="Strong")
     (key,) = client.insert(name, {"vector": [1, 1], "n": 1})["ids"]
-    client.upsert(name, {"id": key, "vector": [2, 2], "n": 2})
-    rows = client.query(name, filter="n > 0", output_fields=["n"])
-    assert [r["n"] for r in rows] == [2], "the old row must be deleted, whichever key the new one has"
+    rows = [{"id": key + 1_000_000, "vector": [3, 3], "n": 3}, {"id": key, "vector": [2, 2], "m": 2}]
+    generated, kept = client.upsert(name, rows)["ids"]
+    assert kept == key and generated not in (key, key + 1_000_000)
+    assert list(client.upsert(name, {"id": key, "k": 4}, partial_update=True)["ids"]) == [key]
+    assert list(client.query(name, filter="id > 0", output_fields=["n", "m", "k"])) == [
+        {"id": key, "m": 2, "k": 4},
+        {"id": generated, "n": 3},
+    ]
 
 
 def test_a_given_key_is_refused_when_the_server_generates_keys(client, name):

@@ -102,6 +102,19 @@ def test_an_upsert_generates_its_keys_once(client, name, row, options, tags):
     assert stored(client, name) == {first[0]: tags}
 
 
+def test_a_repeated_upsert_tells_kept_keys_from_generated_ones(client, name):
+    create(client, name, auto_id=True, shards=1)
+    (old,) = client.insert(name, ROWS[:1])["ids"]
+    rows = [ROWS[7] | {"id": old + 1_000_000}, ROWS[8] | {"id": old}]
+    first, second = (list(client.upsert(name, rows, **key("a"))["ids"]) for _ in range(2))
+    assert first == second and first[1] == old
+    assert stored(client, name) == {first[0]: [7], old: [8]}
+    client.delete(name, ids=[old])
+    with refused(PARAMETER, "has taken effect before"):
+        client.upsert(name, rows, **key("a"))
+    assert stored(client, name) == {first[0]: [7]}
+
+
 def test_a_repetition_spares_later_writes(client, name):
     create(client, name)
     client.insert(name, NUMBERED, **key("rows"))

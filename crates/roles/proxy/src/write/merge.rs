@@ -24,7 +24,7 @@ pub(crate) struct Changes<'a> {
     pub(crate) given: &'a RequestColumns,
     /// The keys of the given rows, each once.
     pub(crate) keys: &'a PkList,
-    /// The new keys of the rows, if they get any.
+    /// The keys under which the rows are stored, if any differs from the given one.
     pub(crate) new_keys: Option<&'a PkList>,
     /// Fields whose given values change the stored arrays instead of replacing them.
     pub(crate) array_ops: &'a HashMap<FieldId, ArrayOp>,

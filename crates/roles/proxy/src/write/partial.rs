@@ -1,4 +1,5 @@
-//! A partial upsert: read, merge, write, and retry on a conflict.
+//! A partial upsert: read, merge, write, and retry on a conflict. An upsert of whole rows with generated
+//! keys takes this way too, because it must read which of its keys have a row.
 //!
 //! The write is stored only if none of its keys was written since they were read. So no change of
 //! another client gets lost in between. The rows of each channel are written, and retried,
@@ -53,7 +54,7 @@ pub(crate) struct PartialUpsert {
     pub(crate) given: RequestColumns,
     /// The keys of `given`, each once.
     pub(crate) keys: PkList,
-    /// The new keys of the rows, if the server generates keys.
+    /// If the server generates keys, the one that each row gets if its given key has no row.
     pub(crate) new_keys: Option<PkList>,
     pub(crate) array_ops: HashMap<FieldId, ArrayOp>,
     pub(crate) router: RowRouter,
@@ -63,6 +64,8 @@ pub(crate) struct PartialUpsert {
     pub(crate) names_partition: bool,
     /// Whether a key without a row is refused.
     pub(crate) only_updates: bool,
+    /// Whether the given rows replace the stored ones, instead of being merged into them.
+    pub(crate) has_whole_rows: bool,
     pub(crate) condition: Option<Condition>,
     /// The position of each row in the request.
     pub(crate) request_rows: Vec<u32>,
@@ -119,6 +122,20 @@ fn keys_at(keys: &PkList, rows: &[u32]) -> PkList {
     }
 }
 
+/// The `given` keys, with those of `generated` at the positions in `inserted`.
+fn final_keys(given: &PkList, generated: &PkList, inserted: &[u32]) -> PkList {
+    let inserted: HashSet<u32> = inserted.iter().copied().collect();
+    let both = given.iter().zip(generated.iter()).zip(0..);
+    let key = |((given, generated), row)| {
+        if inserted.contains(&row) {
+            generated
+        } else {
+            given
+        }
+    };
+    both.map(key).collect()
+}
+
 /// Rows as they were stored at one point in time.
 struct StoredRows {
     at: Timestamp,
@@ -137,7 +154,7 @@ pub(super) async fn upsert(
     check_all_loaded(meta)
         .map_err(|f| f.within("a partial upsert reads its rows, but failed to query"))?;
     let every = Output {
-        fields: stored_fields(meta),
+        fields: stored_fields(meta, &partial),
         ..Output::default()
     };
     let bytes = every
@@ -151,7 +168,8 @@ pub(super) async fn upsert(
                 .within("partial upsert: send fewer rows at a time, or raise memory_budget")
         })?;
 
-    let keys = partial.new_keys.as_ref().unwrap_or(&partial.keys).clone();
+    let (given_keys, new_keys) = (partial.keys.clone(), partial.new_keys.clone());
+    let has_whole_rows = partial.has_whole_rows;
 
     let owned_meta = Arc::clone(meta);
     let by_channel = match channels(meta) {
@@ -173,36 +191,45 @@ pub(super) async fn upsert(
         .zip(attempts)
         .map(|(partial, first)| write(proxy, meta, writer, partial, first));
     let written = join_all(writes).await;
-    let found: u64 = written.iter().flatten().map(|((_, found), _)| found).sum();
-    let mut succ_index: Vec<u32> = written
-        .iter()
-        .flatten()
-        .flat_map(|(_, rows)| rows)
-        .copied()
-        .collect();
+    let outcomes = || written.iter().flatten();
+    let found: u64 = outcomes().map(|it| it.found).sum();
+    let mut succ_index: Vec<u32> = outcomes().flat_map(|it| &it.rows).copied().collect();
     succ_index.sort_unstable();
-    let ts = outcome(
-        written
-            .into_iter()
-            .map(|result| result.map(|((ts, _), _)| ts)),
-    )?;
+    let inserted: Option<Vec<_>> = outcomes().map(|it| it.inserted.clone()).collect();
+    let ts = outcome(written.into_iter().map(|result| result.map(|it| it.ts)))?;
     if succ_index.is_empty() {
         writer.check_name_after_read()?;
     }
     let rows = u32::try_from(succ_index.len())
         .map_err(|_| Failure::internal("more rows than a request has"))?;
-    let keys = keys_at(&writer.written_keys(keys), &succ_index);
+    let keys = match (new_keys, inserted) {
+        (None, _) => given_keys,
+        (Some(new), Some(inserted)) => {
+            final_keys(&given_keys, &writer.written_keys(new), &inserted.concat())
+        }
+        (Some(_), None) => {
+            return Err(Failure::invalid(
+                "this upsert has taken effect before, and some of its rows were deleted since, so its keys \
+                 can't be reported again: query the rows",
+            ));
+        }
+    };
+    let keys = keys_at(&keys, &succ_index);
+    let replaced = if has_whole_rows { rows.into() } else { found };
     Ok(milvus::MutationResult {
         insert_cnt: i64::from(rows),
         upsert_cnt: i64::from(rows),
-        delete_cnt: i64::try_from(found).unwrap_or(i64::MAX),
+        delete_cnt: i64::try_from(replaced).unwrap_or(i64::MAX),
         succ_index,
         ..mutation_result(keys, rows, ts)
     })
 }
 
 /// The fields that are read and written back. Local functions recompute the others.
-fn stored_fields(meta: &CollectionMeta) -> Vec<FieldId> {
+fn stored_fields(meta: &CollectionMeta, partial: &PartialUpsert) -> Vec<FieldId> {
+    if partial.has_whole_rows {
+        return vec![meta.schema.client_primary().id];
+    }
     let fields = meta.schema.visible_fields().map(|f| f.id);
     fields.filter(|id| !meta.schema.is_computed(*id)).collect()
 }
@@ -211,10 +238,39 @@ fn stored_fields(meta: &CollectionMeta) -> Vec<FieldId> {
 struct Attempt {
     parts: Vec<WritePart>,
     read_at: Timestamp,
-    /// How many of the rows exist.
-    found: usize,
+    /// The positions in the request of the rows that do not exist.
+    inserted: Vec<u32>,
     /// The positions of the rows in the request. Empty if none has passed the condition.
     request_rows: Vec<u32>,
+}
+
+/// What was written on a channel.
+struct Outcome {
+    ts: Timestamp,
+    /// How many of the rows existed.
+    found: u64,
+    /// The positions in the request of the rows that were written.
+    rows: Vec<u32>,
+    /// Those of `rows` that did not exist. `None` if that can't be told any more.
+    inserted: Option<Vec<u32>>,
+}
+
+impl Outcome {
+    /// `missing` are the rows that the last read did not find. An earlier attempt may have taken effect,
+    /// and its receipt says only how many rows it found.
+    fn new((ts, found): Written, rows: Vec<u32>, missing: Vec<u32>) -> Self {
+        let inserted = match rows.len().saturating_sub(found as usize) {
+            0 => Some(Vec::new()),
+            count if count == rows.len() => Some(rows.clone()),
+            count => (count == missing.len()).then_some(missing),
+        };
+        Self {
+            ts,
+            found,
+            rows,
+            inserted,
+        }
+    }
 }
 
 /// What remains to do on a channel.
@@ -224,8 +280,7 @@ enum Step {
 }
 
 /// Prepares the next attempt on a channel. If that fails, checks whether an earlier attempt has
-/// succeeded: its changes can make a repetition invalid, as when an array is full or a row has a
-/// new key.
+/// succeeded: its changes can make a repetition invalid, as when an array is full.
 async fn next_step(
     proxy: &Proxy,
     meta: &Arc<CollectionMeta>,
@@ -246,7 +301,7 @@ async fn prepare(
     meta: &Arc<CollectionMeta>,
     partial: &Arc<PartialUpsert>,
 ) -> Result<Attempt, Failure> {
-    let fields = &stored_fields(meta);
+    let fields = &stored_fields(meta, partial);
     // Rows are changed in whatever partition they are.
     let scope = partial
         .namespace
@@ -266,27 +321,34 @@ async fn prepare(
         .await?
 }
 
-/// Writes the rows of one channel. Also returns the positions in the request of those that were written.
+/// Writes the rows of one channel.
 async fn write(
     proxy: &Proxy,
     meta: &Arc<CollectionMeta>,
     writer: &Writer<'_>,
     partial: &Arc<PartialUpsert>,
     mut step: Step,
-) -> Result<(Written, Vec<u32>), Failure> {
+) -> Result<Outcome, Failure> {
     let mut tries = 0;
     loop {
         let attempt = match step {
             Step::Send(attempt) if attempt.request_rows.is_empty() => {
-                return Ok(((attempt.read_at, 0), Vec::new()));
+                return Ok(Outcome::new((attempt.read_at, 0), Vec::new(), Vec::new()));
             }
             Step::Send(attempt) => attempt,
-            Step::Done(written) => return Ok((written, partial.request_rows.clone())),
+            Step::Done(written) => {
+                return Ok(Outcome::new(
+                    written,
+                    partial.request_rows.clone(),
+                    Vec::new(),
+                ));
+            }
         };
-        let sent = writer.send(attempt.parts, Some(attempt.read_at), attempt.found as u64);
+        let found = attempt.request_rows.len() - attempt.inserted.len();
+        let sent = writer.send(attempt.parts, Some(attempt.read_at), found as u64);
         let failure = match sent.await {
             Err(failure) if failure.code == Code::Conflict => failure,
-            sent => return Ok((sent?, attempt.request_rows)),
+            sent => return Ok(Outcome::new(sent?, attempt.request_rows, attempt.inserted)),
         };
         if tries == proxy.options.write_retries_max {
             return Err(failure.within(format_args!("nothing was written after {tries} retries")));
@@ -390,13 +452,13 @@ fn changes(
     cancel: &Cancel,
 ) -> Result<Attempt, Failure> {
     let old_keys = keys_in(&before.rows, &meta.schema)?;
-    if partial.only_updates {
-        let stored: HashSet<Pk> = old_keys.iter().collect();
-        if let Some(key) = partial.keys.iter().find(|key| !stored.contains(key)) {
-            return Err(Failure::invalid(format!(
-                "no row has the key {key}, so it can't be updated"
-            )));
-        }
+    let stored: HashSet<Pk> = old_keys.iter().collect();
+    if partial.only_updates
+        && let Some(key) = partial.keys.iter().find(|key| !stored.contains(key))
+    {
+        return Err(Failure::invalid(format!(
+            "no row has the key {key}, so it can't be updated"
+        )));
     }
     let passed = match partial.condition {
         Some(condition) => Some(partial.take(
@@ -406,40 +468,52 @@ fn changes(
         None => None,
     };
     let partial = passed.as_ref().unwrap_or(partial);
+    let missing = (0..).zip(partial.keys.iter());
+    let missing = missing.filter_map(|(row, key)| (!stored.contains(&key)).then_some(row));
+    let missing: Vec<u32> = missing.collect();
     let mut attempt = Attempt {
         parts: Vec::new(),
         read_at: before.at,
-        found: 0,
+        inserted: missing
+            .iter()
+            .map(|row| partial.request_rows[*row as usize])
+            .collect(),
         request_rows: partial.request_rows.clone(),
     };
     if attempt.request_rows.is_empty() {
         return Ok(attempt);
     }
-    let what = Changes {
-        given: &partial.given,
-        keys: &partial.keys,
-        new_keys: partial.new_keys.as_ref(),
-        array_ops: &partial.array_ops,
-    };
-    let MergedRows { rows, old } = merge(&meta.schema, &what, &before.rows, &old_keys, cancel)?;
-    let parts = match (&partial.router, before.partitions) {
-        (RowRouter::One(default), Some(stored)) => {
-            let row_partitions = old
-                .iter()
-                .map(|old| old.map_or(*default, |old| stored[old]))
-                .collect();
-            RowRouter::Rows(row_partitions).parts(meta, rows)
+    let generated = partial.new_keys.as_ref().filter(|_| !missing.is_empty());
+    let new_keys = generated.map(|new| final_keys(&partial.keys, new, &missing));
+    attempt.parts = if partial.has_whole_rows {
+        let keys = new_keys.as_ref().unwrap_or(&partial.keys);
+        let rows = partial.given.clone().with_keys(&meta.schema, keys);
+        partial
+            .router
+            .parts(meta, rows.into_batch(&meta.schema, cancel)?)?
+    } else {
+        let what = Changes {
+            given: &partial.given,
+            keys: &partial.keys,
+            new_keys: new_keys.as_ref(),
+            array_ops: &partial.array_ops,
+        };
+        let MergedRows { rows, old } = merge(&meta.schema, &what, &before.rows, &old_keys, cancel)?;
+        match (&partial.router, before.partitions) {
+            (RowRouter::One(default), Some(stored)) => {
+                let row_partitions = old
+                    .iter()
+                    .map(|old| old.map_or(*default, |old| stored[old]))
+                    .collect();
+                RowRouter::Rows(row_partitions).parts(meta, rows)?
+            }
+            (router, _) => router.parts(meta, rows)?,
         }
-        (router, _) => router.parts(meta, rows),
     };
-    attempt.parts = parts?;
-    attempt.found = old.iter().flatten().count();
-    if partial.new_keys.is_some() {
-        // All given keys are deleted, even those without a row. So a row that another client stores
-        // in between is noticed as well.
-        attempt
-            .parts
-            .extend(delete_parts(meta, &partial.stored_keys())?);
+    if new_keys.is_some() {
+        // Deleting the keys without a row makes it a conflict if another client stores one in between.
+        let unused = keys_at(&partial.stored_keys(), &missing);
+        attempt.parts.extend(delete_parts(meta, &unused)?);
     }
     Ok(attempt)
 }

@@ -31,7 +31,7 @@ use crate::{
         idempotency::Writer,
         insert::{Effort, mutation_result, read_columns},
         partial::{self, PartialUpsert},
-        request::{check_no_principal, check_schema},
+        request::{check_all_loaded, check_no_principal, check_schema},
         row_router::{RowRouter, channels, delete_parts},
         rows::{RequestColumns, field_of, part_of_struct},
         visibility::check_stays_visible,
@@ -40,7 +40,8 @@ use crate::{
 
 /// Stores rows, which replace those with the same keys.
 ///
-/// If the server generates keys, the given keys select the old rows, and the new rows get new keys.
+/// If the server generates keys, a row keeps its key, and a given key without a row gets a generated one.
+/// Only a read tells these apart. So in a collection that is not loaded, all rows get new keys.
 pub(crate) async fn upsert(
     proxy: &Proxy,
     caller: &Caller,
@@ -67,7 +68,7 @@ pub(crate) async fn upsert(
     writer.admit(verdict.await)?;
     let router = RowRouter::of(&meta, &request.partition_name)?;
     let array_ops = array_ops(&meta, &request.field_ops, &request.fields_data)?;
-    let only_updates = request
+    let mut only_updates = request
         .base
         .as_ref()
         .is_some_and(|it| it.properties.contains_key(UPDATE_ONLY));
@@ -75,11 +76,16 @@ pub(crate) async fn upsert(
         || only_updates
         || request.write_condition.is_some()
         || !array_ops.is_empty();
-    let auto_id = meta.schema.client_primary().auto_id && !only_updates;
+    let auto_id = meta.schema.client_primary().auto_id;
+    let reads_rows = is_partial || (auto_id && check_all_loaded(&meta).is_ok());
+    // A generated key may belong to another channel than the given one, and no write is atomic across two.
     if auto_id && channels(&meta) > 1 && !meta.shards_by_namespace() {
-        return Err(unsupported(
-            "an upsert with keys made by the server, into a collection whose shards are on several channels",
-        ));
+        if !reads_rows {
+            return Err(unsupported(
+                "an upsert with keys made by the server, into a collection that is not loaded and whose shards are on several channels",
+            ));
+        }
+        only_updates = true;
     }
     let rows = request.num_rows;
 
@@ -106,13 +112,13 @@ pub(crate) async fn upsert(
     };
     let (given, _vectors) =
         embedding::add_vectors(proxy, &meta.schema, given, extent, Effort::Whole).await?;
-    let new_keys = if auto_id {
+    let new_keys = if auto_id && !only_updates {
         Some(writer.new_keys(given.rows).await?)
     } else {
         None
     };
-    if is_partial {
-        let names_partition = !request.partition_name.is_empty();
+    if reads_rows {
+        let names_partition = !is_partial || !request.partition_name.is_empty();
         let partial = PartialUpsert {
             given,
             keys,
@@ -122,6 +128,7 @@ pub(crate) async fn upsert(
             namespace,
             names_partition,
             only_updates,
+            has_whole_rows: !is_partial,
             condition,
             request_rows: (0..rows).collect(),
         };

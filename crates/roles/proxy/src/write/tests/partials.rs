@@ -350,7 +350,7 @@ async fn rows_stay_in_their_partition_unless_one_is_named() {
 }
 
 #[tokio::test]
-async fn with_generated_keys_a_changed_row_gets_a_new_key() {
+async fn with_generated_keys_a_changed_row_keeps_its_key() {
     let fields = vec![
         auto(field("id", DataType::Int64)),
         field("n", DataType::Int64),
@@ -369,12 +369,11 @@ async fn with_generated_keys_a_changed_row_gets_a_new_key() {
         .upsert(changing(1, vec![longs("id", [old]), texts("s", &["c"])]))
         .await
         .unwrap();
-    let new = ids(&answer)[0].as_i64().unwrap();
-    assert_ne!(new, old);
+    assert_eq!(ids(&answer), [old]);
     assert_eq!((answer.upsert_cnt, answer.delete_cnt), (1, 1));
     let rows = world.rows().await;
     assert_eq!(rows.len(), 2);
-    assert_eq!(rows[1], json!({"id": new, "n": 1, "s": "c"}));
+    assert_eq!(rows[0], json!({"id": old, "n": 1, "s": "c"}));
 }
 
 #[tokio::test]

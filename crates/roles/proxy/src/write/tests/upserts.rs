@@ -50,7 +50,7 @@ async fn an_upsert_replaces_and_inserts() {
 }
 
 #[tokio::test]
-async fn with_generated_keys_an_upsert_replaces_the_row_by_one_with_a_new_key() {
+async fn with_generated_keys_a_row_keeps_its_key_and_only_a_new_row_gets_one() {
     for shards in [1, 3] {
         let schema = schema(
             vec![
@@ -78,7 +78,8 @@ async fn with_generated_keys_an_upsert_replaces_the_row_by_one_with_a_new_key() 
             .unwrap();
         let new = ids(&answer);
         assert_eq!((new.len(), answer.upsert_cnt, answer.delete_cnt), (2, 2, 2));
-        assert!(new.iter().all(|id| *id != old[1] && *id != 77));
+        assert_eq!(new[0], old[1]);
+        assert!(new[1].as_i64().unwrap() > old[2] && new[1] != 77);
         let mut seen: Vec<i64> = world
             .rows()
             .await
@@ -94,7 +95,7 @@ async fn with_generated_keys_an_upsert_replaces_the_row_by_one_with_a_new_key() 
             .filter_map(|p| p.deletes.as_ref())
             .map(PkList::len)
             .sum();
-        assert_eq!(deletes, 2);
+        assert_eq!(deletes, 1);
     }
 }
 
@@ -131,17 +132,32 @@ async fn an_upsert_that_needs_several_events_is_refused() {
         false,
     );
     let channels = || vec![ChannelId(0), ChannelId(1)];
-    let made = world(Setup {
+    let request = |id| upserting(1, vec![longs("id", [id]), longs("n", [7])]);
+    let unloaded = world(Setup {
+        shards: channels(),
+        loaded: None,
+        ..Setup::of(schema.clone())
+    })
+    .await;
+    let failure = unloaded.upsert(request(1)).await.unwrap_err();
+    assert_eq!(failure.code, Code::Unsupported);
+    assert!(unloaded.requests().is_empty());
+
+    let loaded = world(Setup {
         shards: channels(),
         ..Setup::of(schema)
     })
     .await;
-    let request = upserting(1, vec![longs("id", [1]), longs("n", [1])]);
+    let failure = loaded.upsert(request(1)).await.unwrap_err();
     assert_eq!(
-        made.upsert(request).await.unwrap_err().code,
-        Code::Unsupported
+        failure.message,
+        "no row has the key 1, so it can't be updated"
     );
-    assert!(made.requests().is_empty());
+    assert!(loaded.requests().is_empty());
+    let first = loaded.insert(inserting(1, vec![longs("n", [1])])).await;
+    let id = ids(&first.unwrap())[0].as_i64().unwrap();
+    assert_eq!(ids(&loaded.upsert(request(id)).await.unwrap()), [id]);
+    assert_eq!(loaded.rows().await[0]["n"], 7);
 }
 
 #[tokio::test]
