@@ -299,7 +299,9 @@ async fn database_sizes(members: &Members) -> Vec<(&str, DatabaseSize)> {
             continue;
         };
         let mut client = member.client.maintenance_client();
-        if let Ok(Ok(status)) = timeout(options.read_timeout, client.status()).await {
+        if let Ok(Ok(status)) =
+            timeout(member.patience(options.read_timeout), client.status()).await
+        {
             sizes.push((
                 address.as_str(),
                 DatabaseSize::of(&status, options.quota_bytes),

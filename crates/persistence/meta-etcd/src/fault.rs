@@ -19,6 +19,8 @@ pub(crate) enum Fault {
     NotApplied(String),
     /// It is unknown whether a write was applied, or still will be. A read may be retried.
     Unknown(String),
+    /// The member has not answered in time. As with [`Self::Unknown`], a write may still be applied.
+    Silent(String),
     /// The request is invalid. It would fail at every member.
     Refused(String),
     /// The credentials are wrong, or the user lacks a permission.
@@ -32,7 +34,10 @@ pub(crate) enum Fault {
 impl Fault {
     /// Whether another member, or the same one a little later, may succeed.
     pub(crate) fn is_transient(&self) -> bool {
-        matches!(self, Self::NotApplied(_) | Self::Unknown(_))
+        matches!(
+            self,
+            Self::NotApplied(_) | Self::Unknown(_) | Self::Silent(_)
+        )
     }
 
     /// The error for the caller. `what` names the servers.
@@ -40,7 +45,9 @@ impl Fault {
         let what = what.to_owned();
         match self {
             Self::NotApplied(problem) => MetaError::Unreachable { what, problem },
-            Self::Unknown(problem) => MetaError::OutcomeUnknown { what, problem },
+            Self::Unknown(problem) | Self::Silent(problem) => {
+                MetaError::OutcomeUnknown { what, problem }
+            }
             Self::Refused(problem) => MetaError::Refused(format!("{what}: {problem}")),
             Self::Denied(problem) => MetaError::Denied { what, problem },
             Self::Compacted => MetaError::Unreachable {
@@ -56,6 +63,7 @@ impl Fault {
         match self {
             Self::NotApplied(problem)
             | Self::Unknown(problem)
+            | Self::Silent(problem)
             | Self::Refused(problem)
             | Self::Denied(problem)
             | Self::AnswerTooLarge(problem) => problem,

@@ -29,9 +29,10 @@ use tokio::{sync::watch, time::sleep};
 
 use crate::{
     EtcdStore,
+    connector::cluster_id,
     fault::Fault,
     keyspace::{Keyspace, revision},
-    members::{Repeatable, cluster_id},
+    members::Repeatable,
     metrics,
 };
 
@@ -425,7 +426,7 @@ impl EtcdStore {
             _ = made_again.wait_for(|made_again| *made_again) => BOOTSTRAPPED.to_owned(),
         };
         // Drop the connections that were opened before, so that nobody uses them any more.
-        self.shared().members.disconnect_all().await;
+        self.shared().members.disconnect_all();
         text
     }
 

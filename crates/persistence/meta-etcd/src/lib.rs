@@ -4,6 +4,8 @@
 //! |-----------------|---------------------------------------------------------------------|
 //! | [`options`]     | where etcd is, how to log in, how long to wait                      |
 //! | `members`       | one connection per member, and which member is asked next           |
+//! | `link`          | when a member is connected, and how long it may take to answer      |
+//! | `connector`     | makes and checks one connection                                     |
 //! | `certificates`  | certificates of the connections, read again when they change        |
 //! | `fault`         | what an error says about the request: not applied, unknown, refused |
 //! | [`history`]     | detects an etcd that was restored from an old snapshot              |
@@ -19,9 +21,11 @@
 
 mod certificates;
 mod compaction;
+mod connector;
 mod fault;
 pub mod history;
 mod keyspace;
+mod link;
 mod members;
 mod membership;
 mod metrics;

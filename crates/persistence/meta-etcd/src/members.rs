@@ -5,10 +5,6 @@
 //! after any failure the next one is. Connecting includes the login and a check of the cluster. So
 //! a dead or paused member is noticed before it gets a request.
 //!
-//! A connection is never re-established. The library would do that automatically, but the server
-//! that answers then may be another etcd, or an outdated one. So a new connection is a new client,
-//! and [`crate::history`] checks it before it is used.
-//!
 //! A member that is cut off does not refuse requests: it does not answer. So a slow read is also
 //! sent to the next member, and the first one that answers is preferred from then on. Before a
 //! change is sent to a member that has not answered for a while, something is read from it.
@@ -16,33 +12,27 @@
 use std::{
     fmt,
     future::Future,
-    io,
     sync::{
-        Arc, PoisonError, Weak,
-        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
+        Arc, PoisonError,
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
-use etcd_client::{Channel, Client, ConnectOptions, Error, GetOptions, ResponseHeader};
+use etcd_client::{Client, Error, GetOptions};
 use futures::future::{Either, select};
 use holdfast_meta::MetaError;
 use holdfast_runtime::Backoff;
 use holdfast_types::Coded;
-use hyper_util::rt::TokioIo;
-use tokio::{
-    net::TcpStream,
-    sync::Mutex,
-    time::{Instant, sleep, timeout, timeout_at},
-};
-use tonic::{codegen::http::Uri, transport::Endpoint};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tonic::transport::Endpoint;
 
 use crate::{
     Options,
-    certificates::Certificates,
+    connector::Connector,
     fault::Fault,
-    history::{ChangeStatus, History},
-    keyspace::Keyspace,
+    history::History,
+    link::{Connection, Link, SLACK_MAX},
     metrics,
     probe::Probe,
 };
@@ -72,53 +62,45 @@ pub(crate) enum Repeatable {
 pub(crate) struct Members {
     all: Vec<Member>,
     preferred: AtomicUsize,
-    options: Options,
-    certificates: Certificates,
-    /// Id of the etcd cluster that all members must belong to: that of the first member reached, 0
-    /// before. After a restore the id may differ although the history is the same.
-    cluster: AtomicU64,
-    history: History,
+    connector: Arc<Connector>,
     /// The addresses of all members, for messages.
     name: String,
 }
 
 struct Member {
     address: String,
-    endpoint: Endpoint,
-    client: Mutex<Option<Connection>>,
+    link: Link,
     /// Whether the last attempt failed, so that a failure is logged once.
     failing: AtomicBool,
     /// When the member last answered.
     last_answer: std::sync::Mutex<Option<Instant>>,
 }
 
-/// The probe of a connection, while it has watches.
-type ProbeSlot = Arc<std::sync::Mutex<Weak<Probe>>>;
-
-#[derive(Clone)]
-struct Connection {
-    client: Arc<Client>,
-    /// Distinguishes a client from the one that replaces it.
-    number: u64,
-    probe: ProbeSlot,
-}
-
 /// A client of one member.
 pub(crate) struct MemberClient {
     pub(crate) client: Arc<Client>,
+    connection: Arc<Connection>,
     at: usize,
-    number: u64,
-    probe: ProbeSlot,
+    /// The member's factor on time limits, and the time, when this client was handed out.
+    slack: u32,
+    since: Instant,
 }
 
 impl MemberClient {
+    /// How long to wait for this member if the settings allow `usual`.
+    pub(crate) fn patience(&self, usual: Duration) -> Duration {
+        usual * self.slack
+    }
+
     /// The probe that all watches of this connection share.
     pub(crate) fn probe(&self, options: &Options) -> Arc<Probe> {
-        let mut slot = self.probe.lock().unwrap_or_else(PoisonError::into_inner);
-        let start = || Arc::new(Probe::start(Arc::clone(&self.client), options.clone()));
-        let probe = slot.upgrade().unwrap_or_else(start);
-        *slot = Arc::downgrade(&probe);
-        probe
+        self.connection.probe(|| {
+            let options = Options {
+                watch_silence_max: self.patience(options.watch_silence_max),
+                ..options.clone()
+            };
+            Probe::start(Arc::clone(&self.client), options)
+        })
     }
 }
 
@@ -153,21 +135,20 @@ impl Members {
     /// Checks the certificates. Does not connect yet.
     pub(crate) async fn new(options: Options) -> Result<Self, MetaError> {
         options.validate().map_err(MetaError::Refused)?;
-        let certificates = Certificates::new(options.tls.clone());
+        let connector = Arc::new(Connector::new(options));
+        let options = &connector.options;
         let mut all = Vec::new();
         for address in &options.endpoints {
             let wrong = |e: &dyn fmt::Display| MetaError::Refused(format!("{address}: {e}"));
             let endpoint = Endpoint::from_shared(address.clone())
                 .map_err(|e| wrong(&e))?
-                .connect_timeout(options.connect_timeout)
                 .http2_keep_alive_interval(KEEP_ALIVE)
-                .keep_alive_timeout(options.read_timeout)
+                .keep_alive_timeout(options.read_timeout * SLACK_MAX)
                 .keep_alive_while_idle(true);
-            drop(certificates.apply(&endpoint).await?);
+            drop(connector.certificates.apply(&endpoint).await?);
             all.push(Member {
                 address: address.clone(),
-                endpoint,
-                client: Mutex::new(None),
+                link: Link::new(Arc::clone(&connector), endpoint),
                 failing: AtomicBool::new(false),
                 last_answer: std::sync::Mutex::default(),
             });
@@ -175,11 +156,8 @@ impl Members {
         Ok(Self {
             all,
             preferred: AtomicUsize::new(0),
-            cluster: AtomicU64::new(0),
-            history: History::new(Keyspace::new(options.prefix.clone())),
-            certificates,
             name: format!("etcd at {}", options.endpoints.join(", ")),
-            options,
+            connector,
         })
     }
 
@@ -189,11 +167,11 @@ impl Members {
     }
 
     pub(crate) fn options(&self) -> &Options {
-        &self.options
+        &self.connector.options
     }
 
     pub(crate) fn history(&self) -> &History {
-        &self.history
+        &self.connector.history
     }
 
     pub(crate) fn backoff(&self) -> RoundBackoff {
@@ -238,24 +216,28 @@ impl Members {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let deadline = began + self.options.operation_timeout;
+        let deadline = began + self.options().operation_timeout;
         let mut backoff = self.backoff();
         loop {
             let answer = match repeatable {
                 Repeatable::Always => self.ask_with_hedge(operation, &ask, deadline).await,
-                Repeatable::IfNotApplied => {
-                    self.ensure_preferred_is_alive(deadline).await;
-                    let patience = self.options.txn_timeout;
-                    self.ask_member(operation, self.preferred(), &ask, patience, deadline)
-                        .await
-                }
+                Repeatable::IfNotApplied => match self.ensure_preferred_is_alive(deadline).await {
+                    Ok(()) => {
+                        let patience = self.options().txn_timeout;
+                        self.ask_member(operation, self.preferred(), &ask, patience, deadline)
+                            .await
+                    }
+                    Err(fault) => Err(fault),
+                },
             };
             let fault = match answer {
                 Ok(answer) => return Ok(answer),
                 Err(fault) => fault,
             };
             let fault = match (fault, repeatable) {
-                (Fault::Unknown(problem), Repeatable::Always) => Fault::NotApplied(problem),
+                (Fault::Unknown(problem) | Fault::Silent(problem), Repeatable::Always) => {
+                    Fault::NotApplied(problem)
+                }
                 (fault @ Fault::NotApplied(_), _) => fault,
                 (final_fault, _) => return Err(final_fault),
             };
@@ -263,7 +245,7 @@ impl Members {
             if Instant::now() + pause >= deadline {
                 // The last attempt may have failed only because the timeout expired. The reason for
                 // refusing an outdated etcd says more.
-                return Err(self.history.refusal().map_or(fault, Fault::NotApplied));
+                return Err(self.history().refusal().map_or(fault, Fault::NotApplied));
             }
             sleep(pause).await;
         }
@@ -294,18 +276,18 @@ impl Members {
                 return Err(Fault::NotApplied(problem.to_owned()));
             }
         };
-        let until = deadline.min(Instant::now() + patience);
+        let until = deadline.min(Instant::now() + chosen.patience(patience));
         let fault = match timeout_at(until, ask(Arc::clone(&chosen.client))).await {
             Ok(Ok(answer)) => {
                 self.note_success(&chosen);
                 return Ok(answer);
             }
             Ok(Err(error)) => Fault::from(&error),
-            Err(_) => Fault::Unknown(format!("{} did not answer in time", self.all[at].address)),
+            Err(_) => Fault::Silent(format!("{} did not answer in time", self.all[at].address)),
         };
         if fault.is_transient() {
             metrics::member_failed(operation);
-            self.note_failure(chosen, &fault).await;
+            self.note_failure(&chosen, &fault);
         }
         Err(fault)
     }
@@ -321,7 +303,7 @@ impl Members {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let patience = self.options.read_timeout;
+        let patience = self.options().read_timeout;
         let first = self.preferred();
         // On the heap, because callers would otherwise carry two of these large futures.
         let mut asked = Box::pin(self.ask_member(operation, first, ask, patience, deadline));
@@ -344,31 +326,26 @@ impl Members {
         }
     }
 
-    /// Makes sure that the preferred member has answered recently, if any member can. A change that
-    /// gets no answer leaves its caller in doubt.
-    async fn ensure_preferred_is_alive(&self, deadline: Instant) {
-        let last_answer = |member: &Member| {
-            *member
-                .last_answer
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-        };
-        let is_recent =
-            last_answer(&self.all[self.preferred()]).is_some_and(|at| at.elapsed() < RECENT);
-        if is_recent || self.all.len() == 1 {
-            return;
+    /// Makes sure that the preferred member has answered recently, because a change that gets no answer
+    /// leaves its caller in doubt. An only member is trusted until it fails.
+    async fn ensure_preferred_is_alive(&self, deadline: Instant) -> Result<(), Fault> {
+        let member = &self.all[self.preferred()];
+        let last_answer = *(member.last_answer.lock()).unwrap_or_else(PoisonError::into_inner);
+        let is_recent = last_answer.is_some_and(|at| at.elapsed() < RECENT);
+        if (is_recent || self.all.len() == 1) && !member.failing.load(Ordering::Relaxed) {
+            return Ok(());
         }
         let ask = |client: Arc<Client>| async move {
             let nothing = GetOptions::new().with_count_only();
-            let key = self.options.prefix.as_str();
+            let key = self.options().prefix.as_str();
             client.kv_client().get(key, Some(nothing)).await
         };
-        for _ in &self.all {
-            match self.ask_with_hedge("look", &ask, deadline).await {
-                Err(fault) if fault.is_transient() => {}
-                // Any other error is better reported by the change itself.
-                Ok(_) | Err(_) => return,
+        match self.ask_with_hedge("look", &ask, deadline).await {
+            Err(fault) if fault.is_transient() => {
+                Err(Fault::NotApplied(fault.problem().to_owned()))
             }
+            // Any other error is better reported by the change itself.
+            Ok(_) | Err(_) => Ok(()),
         }
     }
 
@@ -383,20 +360,16 @@ impl Members {
 
     pub(crate) async fn client_at(&self, at: usize) -> Result<MemberClient, Fault> {
         let member = &self.all[at];
-        // On the heap, because this future is large and seldom needed.
-        let connecting = Box::pin(self.connected(member));
-        let connected = timeout(self.options.connect_timeout, connecting).await;
+        // After this time the next member is tried, while the attempt to connect goes on.
+        let connected = timeout(self.options().connect_timeout, member.link.connection()).await;
         let fault = match connected {
-            Ok(Ok(Connection {
-                client,
-                number,
-                probe,
-            })) => {
+            Ok(Ok(connection)) => {
                 return Ok(MemberClient {
-                    client,
+                    client: Arc::clone(&connection.client),
+                    connection,
                     at,
-                    number,
-                    probe,
+                    slack: member.link.slack(),
+                    since: Instant::now(),
                 });
             }
             Ok(Err(fault)) => fault,
@@ -404,7 +377,7 @@ impl Members {
         };
         let fault = match fault {
             // Connecting changes nothing, so the request was not applied.
-            Fault::Unknown(problem) | Fault::NotApplied(problem) => {
+            Fault::Unknown(problem) | Fault::Silent(problem) | Fault::NotApplied(problem) => {
                 Fault::NotApplied(format!("{}: {problem}", member.address))
             }
             other => other,
@@ -417,6 +390,7 @@ impl Members {
     /// Records that the member has answered.
     pub(crate) fn note_success(&self, chosen: &MemberClient) {
         let member = &self.all[chosen.at];
+        member.link.note_answer(chosen.since.elapsed());
         *member
             .last_answer
             .lock()
@@ -426,24 +400,20 @@ impl Members {
         }
     }
 
-    /// Records that the member has failed: drops its connection, and prefers the next member.
-    pub(crate) async fn note_failure(&self, chosen: MemberClient, fault: &Fault) {
+    /// Records that the member has failed, and prefers the next one. Unless the member was only silent,
+    /// its connection is dropped, so that the next one logs in again.
+    pub(crate) fn note_failure(&self, chosen: &MemberClient, fault: &Fault) {
         let member = &self.all[chosen.at];
         self.log_failure(member, fault);
-        self.disconnect(chosen).await;
-    }
-
-    /// Drops the connection, so that the next one logs in again, and prefers the next member.
-    pub(crate) async fn disconnect(&self, chosen: MemberClient) {
         self.prefer_next(chosen.at);
-        let mut client = self.all[chosen.at].client.lock().await;
-        client.take_if(|c| c.number == chosen.number);
+        let link = &member.link;
+        link.note_failure(&chosen.connection, chosen.slack, fault);
     }
 
     /// Drops all connections. The history is checked again on the next ones.
-    pub(crate) async fn disconnect_all(&self) {
+    pub(crate) fn disconnect_all(&self) {
         for member in &self.all {
-            drop(member.client.lock().await.take());
+            member.link.disconnect();
         }
     }
 
@@ -471,115 +441,11 @@ impl Members {
             "another etcd member is preferred from now on"
         );
     }
-
-    async fn connected(&self, member: &Member) -> Result<Connection, Fault> {
-        let mut slot = member.client.lock().await;
-        if let Some(connected) = &*slot {
-            return Ok(connected.clone());
-        }
-        static NUMBER: AtomicUsize = AtomicUsize::new(0);
-        let connected = Connection {
-            client: Arc::new(self.connect(member).await?),
-            number: NUMBER.fetch_add(1, Ordering::Relaxed) as u64,
-            probe: ProbeSlot::default(),
-        };
-        Ok(slot.insert(connected).clone())
-    }
-
-    /// Connects and logs in. Checks that the member belongs to this cluster, is not too old, and
-    /// has the history that this process knows.
-    async fn connect(&self, member: &Member) -> Result<Client, Fault> {
-        let made = AtomicBool::new(false);
-        let dial = tower::service_fn(move |address: Uri| {
-            let again = made.swap(true, Ordering::Relaxed);
-            async move {
-                if again {
-                    Err(io::Error::other("the connection has ended"))
-                } else {
-                    dial(&address).await
-                }
-            }
-        });
-        let endpoint = self.certificates.apply(&member.endpoint).await;
-        let endpoint = endpoint.map_err(|e| Fault::NotApplied(e.to_string()))?;
-        let channel = endpoint.connect_with_connector(dial).await;
-        let channel = channel.map_err(|e| Fault::from(&Error::TransportError(e)))?;
-        let mut options = ConnectOptions::new()
-            .with_require_leader(true)
-            .with_auto_token_refresh(true);
-        if let (Some(user), Some(password)) = (&self.options.username, &self.options.password) {
-            options = options.with_user(user, password.reveal());
-        }
-        let mut client = Client::from_channel(Channel::Tonic(channel), Some(options))
-            .await
-            .map_err(|e| Fault::from(&e))?;
-        let cluster = match client.status().await {
-            Ok(status) => {
-                check_version(status.version())?;
-                cluster_id(status.header())
-            }
-            Err(error) => match Fault::from(&error) {
-                // Some versions from 3.5.28 on report their status to root only. But every answer
-                // contains the id of the cluster.
-                Fault::Denied(_) => self.history.cluster(&client).await?,
-                fault => return Err(fault),
-            },
-        };
-        let past = self.history.check(&client).await?;
-        let first = self.cluster.load(Ordering::Relaxed);
-        if first != 0 && first != cluster && past != Some(ChangeStatus::Present) {
-            return Err(Fault::NotApplied(format!(
-                "{} belongs to another etcd cluster ({cluster:x}) than the first member reached ({first:x})",
-                member.address
-            )));
-        }
-        self.cluster.store(cluster, Ordering::Relaxed);
-        Ok(client)
-    }
-}
-
-async fn dial(address: &Uri) -> io::Result<TokioIo<TcpStream>> {
-    let host = address.host().unwrap_or_default();
-    let port = match (address.port_u16(), address.scheme_str()) {
-        (Some(port), _) => port,
-        (None, Some("https")) => 443,
-        (None, _) => 80,
-    };
-    // An IPv6 host keeps its brackets, which are expected here too.
-    let stream = TcpStream::connect(format!("{host}:{port}")).await?;
-    stream.set_nodelay(true)?;
-    Ok(TokioIo::new(stream))
-}
-
-/// The id of the cluster that gave an answer.
-pub(crate) fn cluster_id(header: Option<&ResponseHeader>) -> u64 {
-    header.map_or(0, ResponseHeader::cluster_id)
-}
-
-/// Needs version 3.4, the first one in which a watch can be asked for its progress.
-fn check_version(version: &str) -> Result<(), Fault> {
-    let mut parts = version.split('.').map(str::parse::<u32>);
-    match (parts.next(), parts.next()) {
-        (Some(Ok(major)), Some(Ok(minor))) if (major, minor) >= (3, 4) => Ok(()),
-        _ => Err(Fault::Refused(format!(
-            "etcd {version} is too old, 3.4 or later is needed"
-        ))),
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn versions_before_3_4_are_refused() {
-        for fine in ["3.4.23", "3.6.0-rc.1", "4.0.0"] {
-            check_version(fine).unwrap();
-        }
-        for old in ["3.3.27", "2.3.8", "", "x.y"] {
-            assert!(check_version(old).is_err(), "{old}");
-        }
-    }
 
     #[tokio::test]
     async fn a_pause_comes_when_all_members_have_failed() {

@@ -26,7 +26,9 @@ pub struct Options {
     pub password: Option<Secret>,
     /// Certificates, for `https` endpoints.
     pub tls: Tls,
-    /// Maximum time to connect to a member and log in.
+    /// How long a request waits for a connection to one member, and the time limit of each step of
+    /// connecting. For a slow member, that limit and those of reads, transactions and watches grow up to
+    /// fourfold.
     #[serde(with = "humantime_serde")]
     pub connect_timeout: Duration,
     /// Maximum time one member may take for a read. Then the next one is asked.

@@ -49,6 +49,10 @@ impl Probe {
         self.heard.store(true, Ordering::Relaxed);
     }
 
+    pub(crate) fn has_failed(&self) -> bool {
+        self.failure.borrow().is_some()
+    }
+
     /// Resolves when the member has failed. Cancel safe.
     pub(crate) async fn failed(&self) -> Fault {
         let mut failure = self.failure.clone();
@@ -96,7 +100,7 @@ async fn run(
             biased;
             answer = asking => answer.map_err(|error| Fault::from(&error))?,
             () = silence() => {
-                return Err(Fault::Unknown("the member has sent nothing for too long".to_owned()));
+                return Err(Fault::Silent("the member has sent nothing for too long".to_owned()));
             }
         };
         // The revision of the answer is not used: members before 3.4.25 and 3.5.8 may report one

@@ -155,7 +155,7 @@ impl Watcher {
             .watch_client()
             .max_decoding_message_size(RESPONSE_BYTES_MAX);
         let opened = timeout(
-            members.options().read_timeout,
+            member.patience(members.options().read_timeout),
             client.watch(self.prefix.clone(), Some(options)),
         );
         let fault = match opened.await {
@@ -169,12 +169,12 @@ impl Watcher {
                 return Ok(());
             }
             Ok(Err(error)) => Fault::from(&error),
-            Err(_) => Fault::Unknown("opening a watch took too long".to_owned()),
+            Err(_) => Fault::Silent("opening a watch took too long".to_owned()),
         };
         if !fault.is_transient() {
             return Err(fault.into_meta(members.name()));
         }
-        members.note_failure(member, &fault).await;
+        members.note_failure(&member, &fault);
         sleep(self.backoff.next_pause()).await;
         Ok(())
     }
@@ -268,7 +268,7 @@ impl Watcher {
                 after = self.assembler.delivered_up_to(),
                 "a watch continues at the next member"
             );
-            self.shared.members.note_failure(member, fault).await;
+            self.shared.members.note_failure(&member, fault);
         }
         sleep(self.backoff.next_pause()).await;
     }

@@ -108,6 +108,8 @@ const MAY_SLEEP: &[&str] = &[
     "crates/roles/coordinator/src/tests/world.rs",
     "crates/testing/testkit/tests/roles/nodes.rs",
     "crates/testing/testkit/tests/roles/random.rs",
+    // The sleep of this test is the delay of its slow link.
+    "crates/persistence/meta-etcd/tests/etcd/slow.rs",
     // These tests sleep on a simulated or a paused clock.
     "crates/testing/sim-os/tests/os.rs",
     "crates/testing/mock-s3/tests/bucket.rs",

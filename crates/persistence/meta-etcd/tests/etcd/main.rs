@@ -14,6 +14,7 @@ mod history;
 mod large;
 mod mock;
 mod model;
+mod slow;
 
 use std::process::ExitCode;
 
@@ -56,6 +57,7 @@ fn main() -> ExitCode {
         faults::a_member_without_a_leader_is_left,
         faults::a_session_outlives_the_leader,
         faults::no_member_answers,
+        slow::a_slow_member_is_reached_again_with_few_connections,
         model::random_transactions_under_faults,
         compaction::a_full_etcd_says_what_to_do,
         access::a_password_is_asked_for,
