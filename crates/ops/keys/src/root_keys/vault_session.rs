@@ -2,7 +2,7 @@
 //!
 //! A login that fails says nothing about a key, so it is always an outage.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use reqwest::{StatusCode, header::HeaderValue};
 use serde_json::{Value, json};
@@ -15,14 +15,27 @@ use super::{
 };
 use crate::{VaultAuthMethod, VaultOptions, options::if_set};
 
-/// A refused login is not repeated sooner than this, however many keyrings ask.
+/// A failed login is not repeated sooner than this, however many keyrings ask.
 const LOGIN_PAUSE: Duration = Duration::from_secs(4);
+/// A secret ID that Vault has refused is not sent again sooner than this, unless its file is written. By
+/// default, five refusals lock a role for all its users, and Vault counts them for 15 minutes.
+const REFUSED_SECRET_PAUSE: Duration = Duration::from_secs(16 * 60);
 
 pub(super) struct Session {
     options: VaultOptions,
     client: JsonClient,
     /// The outcome of the last login or renewal, and when it ended.
     last: Mutex<Option<(Instant, Result<Token, RootKeyError>)>>,
+    refusal: Mutex<Option<Refusal>>,
+}
+
+/// Vault's last refusal of a secret ID.
+struct Refusal {
+    secret: Zeroizing<String>,
+    /// When the file with the secret was written.
+    modified: Option<SystemTime>,
+    at: Instant,
+    error: RootKeyError,
 }
 
 #[derive(Clone)]
@@ -38,6 +51,7 @@ impl Session {
             options: options.clone(),
             client: JsonClient::new(if_set(&options.ca_file), None)?,
             last: Mutex::default(),
+            refusal: Mutex::default(),
         })
     }
 
@@ -104,7 +118,17 @@ impl Session {
 
     async fn log_in(&self) -> Result<Token, RootKeyError> {
         let role = &self.options.role;
+        let (setting, file) = self.options.credential_file();
+        let modified = tokio::fs::metadata(file).await.and_then(|it| it.modified());
+        let modified = modified.ok();
         let secret = self.read_credential().await?;
+        let mut refusal = self.refusal.lock().await;
+        if let Some(last) = &*refusal
+            && (&last.secret, last.modified) == (&secret, modified)
+            && last.at.elapsed() < REFUSED_SECRET_PAUSE
+        {
+            return Err(last.error.clone());
+        }
         let (method, body) = if self.options.auth_method == VaultAuthMethod::Kubernetes {
             ("kubernetes", json!({"role": role, "jwt": secret.trim()}))
         } else {
@@ -122,10 +146,25 @@ impl Session {
             .await?
         {
             (StatusCode::OK, answer) => token_in(&answer).ok_or_else(not_understood),
-            (status, _) if status.is_client_error() => Err(Outage(format!(
-                "Vault refuses the {method} login with {status}: check role, auth_mount and {}",
-                self.options.credential_file().0
-            ))),
+            (status, _) if status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS => {
+                let refused = format!(
+                    "Vault refuses the {method} login with {status}: check role, auth_mount and {setting}"
+                );
+                if self.options.auth_method == VaultAuthMethod::Kubernetes {
+                    return Err(Outage(refused));
+                }
+                let error = Outage(format!(
+                    "{refused}, and whether Vault has locked the role after failed logins (sys/locked-users). \
+                     The login is repeated when that file is written, and otherwise after 16 minutes"
+                ));
+                *refusal = Some(Refusal {
+                    secret,
+                    modified,
+                    at: Instant::now(),
+                    error: error.clone(),
+                });
+                Err(error)
+            }
             (status, _) => Err(Outage(format!("Vault answers {status}"))),
         }
     }
@@ -174,4 +213,64 @@ fn header_of(token: &str) -> Option<HeaderValue> {
         .filter(|it| !it.is_empty())?;
     header.set_sensitive(true);
     Some(header)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    };
+
+    use tokio::{
+        io::{AsyncReadExt, AsyncWriteExt},
+        net::TcpListener,
+    };
+
+    use super::*;
+
+    /// Refuses every request, and counts them.
+    async fn refuse_all(listener: TcpListener, requests: Arc<AtomicUsize>) {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            // A request ends with its JSON body.
+            while stream.read_u8().await.unwrap() != b'}' {}
+            requests.fetch_add(1, Ordering::Relaxed);
+            let answer =
+                b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
+            stream.write_all(answer).await.unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn a_refused_secret_id_is_sent_again_only_when_vault_has_forgotten_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let options = VaultOptions {
+            address: format!("http://{}", listener.local_addr().unwrap()),
+            auth_method: VaultAuthMethod::Approle,
+            secret_id_file: folder.path().join("secret"),
+            ..VaultOptions::default()
+        };
+        let requests = Arc::new(AtomicUsize::new(0));
+        tokio::spawn(refuse_all(listener, Arc::clone(&requests)));
+        let session = Session::new(&options).unwrap();
+        let logins_after = async |pause| {
+            tokio::time::pause();
+            tokio::time::advance(pause).await;
+            tokio::time::resume();
+            let refused = session.post("any", &json!({})).await.unwrap_err();
+            assert!(refused.to_string().contains("locked the role"), "{refused}");
+            requests.load(Ordering::Relaxed)
+        };
+        tokio::fs::write(&options.secret_id_file, "stale")
+            .await
+            .unwrap();
+        assert_eq!(logins_after(Duration::ZERO).await, 1);
+        assert_eq!(logins_after(Duration::from_secs(15 * 60)).await, 1);
+        assert_eq!(logins_after(Duration::from_secs(60)).await, 2);
+        tokio::fs::write(&options.secret_id_file, "new")
+            .await
+            .unwrap();
+        assert_eq!(logins_after(LOGIN_PAUSE).await, 3);
+    }
 }
