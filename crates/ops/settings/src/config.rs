@@ -326,7 +326,7 @@ impl Config {
             options.dir = folder;
         }
         let opened = LogStore::open(&options, cluster)
-            .with_context(|| format!("objects.dir: {}", options.dir.display()))?;
+            .with_context(|| format!("log_objects.dir: {}", options.dir.display()))?;
         if opened.is_some() || !self.store.kind.is_bucket() {
             return Ok(opened);
         }
