@@ -131,7 +131,11 @@ pub(super) fn watch(
     let class = Class::of(&view.meta, spec)?;
     let started = proxy.clock.monotonic();
     let state = proxy.recall.state(class, started);
-    let mut level = state.lock().controller.level(caller);
+    let mut level = {
+        let controller = &mut state.lock().controller;
+        controller.note_versions(view.read.shards.iter().map(|it| it.version.0).sum());
+        controller.level(caller)
+    };
     if !is_measured(spec) {
         level = level.max(0.0);
     }

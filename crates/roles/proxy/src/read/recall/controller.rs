@@ -31,6 +31,8 @@ const LOOK_BACK: usize = 32;
 const NEW_HITS_WINDOW: f32 = 32.0;
 /// The samples that a kind keeps when most hits have moved to new segments.
 const KEPT_FOR_NEW_SEGMENTS: usize = 48;
+/// All samples are discarded when this share of the rows has moved between IVF lists and graphs.
+const CHANGED_METHOD_MAX: f32 = 0.25;
 
 /// Identifies the sender of a search.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -90,6 +92,12 @@ pub(super) struct Controller {
     newest_measured: i64,
     /// The recent share of hits in segments that are newer than `newest_measured`.
     new_hits: f32,
+    /// The sum of the newest manifest versions that a search has used.
+    versions: u64,
+    /// Whether no query was sampled since a manifest changed.
+    is_sample_due: bool,
+    /// The share of the rows that were in IVF lists when the samples began.
+    in_lists: Option<f32>,
 }
 
 impl Controller {
@@ -105,6 +113,9 @@ impl Controller {
             newest_segment: 0,
             newest_measured: 0,
             new_hits: 0.0,
+            versions: 0,
+            is_sample_due: false,
+            in_lists: None,
         }
     }
 
@@ -164,9 +175,15 @@ impl Controller {
             };
             let known = kind.and_then(|id| self.kinds.get_mut(&id));
             let spacing = known.and_then(|(kind, _)| kind.count_query(self.may_lower));
+            let spacing = if self.is_sample_due {
+                Some(1.0)
+            } else {
+                spacing
+            };
             let is_sampled =
                 self.queries > CENTRE_QUERIES as u64 && room > 0 && self.budget.choose(spacing);
             room -= usize::from(is_sampled);
+            self.is_sample_due &= !is_sampled;
             verdicts.push(Verdict {
                 level: self.level_of(kind, traits.as_ref()),
                 is_sampled,
@@ -194,6 +211,22 @@ impl Controller {
             if own.count() > 0 {
                 kind.fit(self.allowed);
             }
+        }
+    }
+
+    /// Notes the sum of the manifest versions that a search uses. A new version may have other indexes,
+    /// which only a sample shows.
+    pub(super) fn note_versions(&mut self, versions: u64) {
+        self.is_sample_due |= versions > self.versions && self.in_lists.is_some();
+        self.versions = self.versions.max(versions);
+    }
+
+    /// Notes the share of the rows that a sample has searched by IVF lists. The effort that lists need
+    /// says nothing about the graphs that replace them, or the other way round.
+    pub(super) fn note_lists(&mut self, share: f32) {
+        if (share - *self.in_lists.get_or_insert(share)).abs() > CHANGED_METHOD_MAX {
+            self.in_lists = Some(share);
+            self.learn_again(0);
         }
     }
 
@@ -250,10 +283,15 @@ impl Controller {
         if self.new_hits > 0.5 {
             self.new_hits = 0.0;
             self.newest_measured = self.newest_segment;
-            for (kind, _) in self.kinds.values_mut() {
-                kind.learn_again(KEPT_FOR_NEW_SEGMENTS);
-                kind.fit(self.allowed);
-            }
+            self.learn_again(KEPT_FOR_NEW_SEGMENTS);
+        }
+    }
+
+    /// Has each kind forget all but its last `kept` samples.
+    fn learn_again(&mut self, kept: usize) {
+        for (kind, _) in self.kinds.values_mut() {
+            kind.learn_again(kept);
+            kind.fit(self.allowed);
         }
     }
 }

@@ -175,6 +175,9 @@ impl Batch {
         for level in lowest..reference {
             let (found, work) = self.search(&incomplete, params_at(level), worked).await?;
             if level == lowest {
+                if let Some(share) = lists_share(&work) {
+                    self.state.lock().controller.note_lists(share);
+                }
                 for ((_, sample), best) in samples.iter_mut().zip(&best) {
                     sample.indexed = indexed_share(best, &work);
                 }
@@ -235,6 +238,18 @@ impl Batch {
                 .record(meta.public_id(), record);
         }
     }
+}
+
+/// The share of the rows that were searched by IVF lists, among those searched by lists or by a graph.
+/// `None` if all were scanned, as with a selective filter.
+fn lists_share(work: &[SearchWork]) -> Option<f32> {
+    let rows_of = |method: Method| {
+        let segments = work.iter().filter(|it| it.method.name() == method.name());
+        segments.map(|it| it.rows).sum::<u64>()
+    };
+    let in_lists = rows_of(Method::IvfLists);
+    let indexed = in_lists + rows_of(Method::Graph);
+    (indexed > 0).then(|| in_lists as f32 / indexed as f32)
 }
 
 /// The share of `hits` that are in segments which were searched by a graph or by IVF lists.

@@ -22,6 +22,10 @@ struct Queries {
     /// The share of their hits that are in an index.
     indexed: f32,
     segment: i64,
+    /// The version of the manifest.
+    version: u64,
+    /// The share of the rows that are in IVF lists.
+    in_lists: f32,
 }
 
 const EASY: Queries = Queries {
@@ -29,6 +33,8 @@ const EASY: Queries = Queries {
     shift: 0.0,
     indexed: 1.0,
     segment: 1,
+    version: 1,
+    in_lists: 0.0,
 };
 const HARD: Queries = Queries {
     needed: -0.5,
@@ -68,6 +74,7 @@ impl World {
 
     /// Runs one search as the proxy does. Returns the expected miss rate of its answers.
     fn search(&mut self, caller: u64, queries: Queries, count: usize) -> f32 {
+        self.controller.note_versions(queries.version);
         let first = self.controller.level(CallerId(caller));
         let answer = || {
             let mut traits: Traits = from_fn(|_| self.normal());
@@ -97,6 +104,7 @@ impl World {
                 indexed: queries.indexed,
             };
             learned.push((*verdict, missed(verdict.level.max(first)), sample));
+            self.controller.note_lists(queries.in_lists);
             self.controller.set_sample_cost(SAMPLE);
         }
         self.samples += learned.len();
@@ -250,6 +258,32 @@ fn new_segments_are_measured_again() {
         world.run(merged, 1_500);
         let missed = world.run(merged, 500);
         assert!(missed > ALLOWED / 2.5, "{missed}");
+    });
+}
+
+#[test]
+fn the_effort_of_lists_is_not_used_for_the_graphs_that_replace_them() {
+    World::each(|world| {
+        let lists = Queries {
+            in_lists: 1.0,
+            ..EASY
+        };
+        world.run(lists, 3_000);
+        // Another commit, such as a flush of a few rows, costs one sample and nothing else.
+        let flushed = Queries {
+            version: 2,
+            ..lists
+        };
+        assert_near_target(world.run(flushed, 200));
+        let graphs = Queries {
+            needed: -1.5,
+            version: 3,
+            ..EASY
+        };
+        let missed = world.run(graphs, 200);
+        assert!(missed < ALLOWED + TOLERANCE, "{missed}");
+        world.run(graphs, 2_000);
+        assert_near_target(world.run(graphs, 500));
     });
 }
 
