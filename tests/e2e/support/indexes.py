@@ -5,6 +5,12 @@ from __future__ import annotations
 from server import wait_until
 
 
+def has_final_index(client, name, index):
+    """Whether all flushed rows have the index, and `AUTOINDEX` has no graph left to build after its IVF lists."""
+    described = client.describe_index(name, index)
+    return not described["pending_index_rows"] and "wait for a graph" not in described.get("served_by", "")
+
+
 def wait_for_indexes(client, name):
     """Waits until all flushed rows are indexed and all segments are searched with an index. At least one index must have
     files.
