@@ -25,6 +25,7 @@ sys.path += [str(Path(__file__).resolve().parents[1] / folder) for folder in (".
 
 import bulk
 import sets
+from indexes import has_final_index
 from server import wait_until
 
 NAME = "rows"
@@ -87,7 +88,7 @@ def settle(container: Container) -> None:
 def flush(container: Container, client: MilvusClient) -> None:
     """Flushes the rows, and waits for their indexes and merges."""
     client.flush(NAME, timeout=3_600)
-    wait_until("the index is built", lambda: not client.describe_index(NAME, "v")["pending_index_rows"], 4 * 3_600, 0.5)
+    wait_until("the index is built", lambda: has_final_index(client, NAME, "v"), 4 * 3_600, 0.5)
     settle(container)
 
 

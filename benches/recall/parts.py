@@ -198,7 +198,7 @@ def _label(params: Params) -> str:
 
 def _efforts(stored: Stored) -> list[Params]:
     """Fixed efforts, each twice the one before, up to one that searches all rows."""
-    key, least = ("nprobe", 1) if stored.options.index.startswith("IVF") else ("ef", stored.options.limit)
+    key, least = ("nprobe", 1) if stored.load()["served_by"].startswith("IVF") else ("ef", stored.options.limit)
     return [{key: least << doublings} for doublings in range((len(stored.vectors.rows) // least).bit_length())]
 
 

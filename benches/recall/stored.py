@@ -26,7 +26,7 @@ from workloads import Workload, sides
 COLLECTION = "rows"
 #: Seconds after which any wait fails.
 TIMEOUT = 4 * 3_600
-#: The last merges begin after 100 s without writes, and `AUTOINDEX` changes its choice after a minute.
+#: The last merges begin after 100 s without writes.
 QUIET_SECONDS = 130
 
 
@@ -77,7 +77,9 @@ class Stored:
                 segments = sorted(segment.num_rows for segment in client.list_persistent_segments(COLLECTION))
                 if sum(segments) != len(self.vectors.rows):
                     raise RuntimeError(f"{self.title}: the segments have {segments} rows")
-                figures = {"cpu_seconds": server.cpu_seconds(), "segments": segments}
+                described = client.describe_index(COLLECTION, "v")
+                kinds = described.get("served_by", described["index_type"])
+                figures = {"cpu_seconds": server.cpu_seconds(), "segments": segments, "served_by": kinds}
                 client.close()
             record.write_text(json.dumps(figures))
         return json.loads(record.read_text())

@@ -17,6 +17,7 @@ import http2
 import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
+from indexes import has_final_index
 from pymilvus import DataType, MilvusClient
 from pymilvus.client.utils import check_status
 from pymilvus.grpc_gen import common_pb2, milvus_pb2
@@ -46,7 +47,7 @@ def insert(client: MilvusClient, vectors: np.ndarray, partition: str = "") -> No
 
 def flush_and_index(client: MilvusClient) -> None:
     client.flush(NAME)
-    wait_until("all is indexed", lambda: not client.describe_index(NAME, "vector")["pending_index_rows"], PATIENCE)
+    wait_until("all is indexed", lambda: has_final_index(client, NAME, "vector"), PATIENCE)
 
 
 def write_files(folder: Path, vectors: np.ndarray, count: int) -> list[str]:

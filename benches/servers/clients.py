@@ -29,6 +29,7 @@ from workload import EF_CONSTRUCTION, TAGS, TEXT_BYTES, M, Search, fields_of
 sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/e2e/support"))
 
 import bulk
+from indexes import has_final_index
 from server import wait_until
 
 NAME = "bench"
@@ -138,7 +139,7 @@ class Milvus(Client):
         client.create_index(NAME, indexes)
 
         def is_indexed() -> bool:
-            return not any(client.describe_index(NAME, name)["pending_index_rows"] for name in ("v", "tag"))
+            return all(has_final_index(client, NAME, name) for name in ("v", "tag"))
 
         wait_until("the indexes are built", is_indexed, PATIENCE, 0.5)
         segments = self._stub.GetPersistentSegmentInfo(milvus_pb2.GetPersistentSegmentInfoRequest(collectionName=NAME))

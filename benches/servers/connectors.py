@@ -12,6 +12,7 @@ from typing import Any
 import clients
 import numpy as np
 from documents import HITS, Condition, Store, metadata_of, text_of, uuid_of
+from indexes import has_final_index
 from pymilvus import DataType
 from server import wait_until
 
@@ -43,7 +44,7 @@ class QuickSetup(clients.Milvus, Store):
         self._client.flush(NAME)
 
         def is_indexed() -> bool:
-            return not self._client.describe_index(NAME, "vector")["pending_index_rows"]
+            return has_final_index(self._client, NAME, "vector")
 
         wait_until("the index is built", is_indexed, clients.PATIENCE, 0.5)
 

@@ -56,7 +56,8 @@ def test_a_search_says_what_it_did_in_each_segment(client, name):
 def test_other_index_types_name_the_graph_that_serves_them_and_keep_their_effort(client, name, index_type, effort):
     vectors = fill(client, name, index_type, layout="fast")
     described = client.describe_index(name, "v")
-    assert described["served_by"] == "HNSW (M 16, efConstruction 200, layout fast)"
+    width = 80 if index_type == "AUTOINDEX" else 200
+    assert described["served_by"] == f"HNSW (M 16, efConstruction {width}, layout fast)"
     assert "served_by" not in client.describe_index(name, ""), "a listing shows what was asked for"
     # Tools copy a definition from its description.
     again = client.prepare_index_params()

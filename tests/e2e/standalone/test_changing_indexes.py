@@ -1,4 +1,6 @@
-"""Indexes that are replaced or chosen again, and rows that are replaced or loaded in bulk."""
+"""Indexes that are replaced or chosen again, and rows that are replaced."""
+
+import re
 
 import bulk
 import numpy as np
@@ -47,6 +49,10 @@ def restart(server, env):
 
 def served(client):
     return [(it.num_rows, it.index_name) for it in client._get_connection().get_query_segment_info("c")]
+
+
+def served_by(client):
+    return client.describe_index("c", "v")["served_by"]
 
 
 def methods(client, name="c"):
@@ -114,9 +120,8 @@ def test_autoindex_gives_lists_to_the_segments_that_do_not_fit(start_server):
         bulk.insert(client, "c", first, VECTORS[first:end])
         client.flush("c")
     wait_until("one graph fits", lambda: methods(client) == ["graph", "clustered lists"], TIMEOUT)
-    served_by = client.describe_index("c", "v")["served_by"]
-    assert served_by.startswith("IVF_RABITQ (nlist by rows, refine false) for 4300 rows, HNSW")
-    assert ", because loaded indexes take 2 MiB" in served_by
+    assert served_by(client).startswith("IVF_RABITQ (nlist by rows, refine false) for 4300 rows, HNSW")
+    wait_until("the reason is given", lambda: ", because loaded indexes take 2 MiB" in served_by(client), TIMEOUT)
 
     # A branch has the same indexes, so it doubles what is loaded.
     Operator(server, None).run("branch", "c", "other")
@@ -127,17 +132,42 @@ def test_autoindex_gives_lists_to_the_segments_that_do_not_fit(start_server):
     wait_until("all graphs fit", lambda: methods(client) == ["graph"] * 2, TIMEOUT)
 
 
-def test_a_full_segment_gets_the_fast_layout_right_after_its_merge(start_server):
-    settings = {"SCHEDULING_INTERVAL": "1h", "SEGMENT_BYTES": "8000000"}
-    server = start_server(env={f"HOLDFAST_COORDINATOR__{key}": value for key, value in settings.items()})
-    client = create(server, "AUTOINDEX")
-    for part in range(4):
-        bulk.insert(client, "c", 13_000 * part, VECTORS[:13_000] * (1 + part))
-        client.flush("c")
-        # Only a merge of indexed segments builds a graph itself, which is compact.
-        wait_for_indexes(client, "c")
-    wait_until("the segments are merged", lambda: served(client) == [(52_000, "v")], TIMEOUT)
-    wait_until("the layout is fast", lambda: "layout fast" in client.describe_index("c", "v")["served_by"], TIMEOUT)
+def test_autoindex_builds_lists_first_and_says_how_far_the_graph_is(start_server):
+    server = start_server()
+    client = create(server, "FLAT")
+    bulk.insert(client, "c", 0, VECTORS)
+    client.flush("c")
+    # While so many rows are not flushed, a merge is likely, so the graph waits.
+    bulk.insert(client, "c", len(VECTORS), -VECTORS[:5_000])
+    index(client, "AUTOINDEX", replace=True)
+    wait_until("the lists serve", lambda: methods(client) == ["clustered lists"], TIMEOUT)
+    assert client.describe_index("c", "v")["pending_index_rows"] == 0
+    waiting = r"20000 rows wait for a graph, about \d+ (s|min) left"
+    wait_until("only the graph is left", lambda: re.search(f"for 20000 rows; {waiting}$", served_by(client)), TIMEOUT)
+    assert re.search(f"^indexing c: {waiting}$", Operator(server, None).run("status"), re.MULTILINE)
+
+    client.flush("c")
+    wait_until("the graph serves", lambda: methods(client)[1:] == ["graph"], TIMEOUT)
+    wait_until("nothing is left", lambda: "indexing" not in Operator(server, None).run("status"), TIMEOUT)
+    assert served_by(client) == "HNSW (M 16, efConstruction 80, layout compact)"
+
+
+def test_a_segment_keeps_its_lists_if_searches_would_not_walk_its_graph(start_server):
+    server = start_server()
+    client = MilvusClient(server.uri)
+    client.create_collection("c", dimension=64, vector_field_name="v", metric_type="L2", enable_dynamic_field=False)
+    # Random vectors have no near neighbours, so a walk would have to visit most of them.
+    vectors = np.random.default_rng(2).standard_normal((20_000, 64), np.float32)
+    bulk.insert(client, "c", 0, vectors)
+    client.flush("c")
+    wait_until("the graph was tried", lambda: "not walk a graph) for 20000 rows" in served_by(client), TIMEOUT)
+
+    client = restart(server, {})
+    described = client.describe_index("c", "v")
+    assert (described["pending_index_rows"], described["state"]) == (0, "Finished")
+    assert len([path for path in (server.data_dir / "objects" / "idx").rglob("*") if path.is_file()]) == 1
+    (hit,) = client.search("c", vectors[7:8], limit=1, search_params={"params": {"explain": True}})[0]
+    assert (hit["id"], [work["method"] for work in hit["entity"]["$explain"]]) == (7, ["clustered lists"])
 
 
 def test_replaced_rows_are_not_copied_and_reads_of_the_past_still_see_them(start_server, tmp_path):
@@ -177,13 +207,3 @@ def test_replaced_rows_are_not_copied_and_reads_of_the_past_still_see_them(start
         client.load_collection(name)
         check(name, expected)
     check(f"c@{at}", states[at])
-
-
-def test_a_bulk_load_is_indexed_before_it_pauses_and_ends_as_one_segment(start_server):
-    server = start_server(env={"HOLDFAST_STREAM_NODE__EARLY_FLUSH_DELAY": "1h"})
-    client = create(server, "HNSW", texts=True, **QUICK)
-    bulk.insert(client, "c", 0, VECTORS[:20_000], texts=["x" * 1_700] * 20_000)
-    wait_until("the first rows have their index", lambda: served(client) == [(20_000, "v")], TIMEOUT)
-    bulk.insert(client, "c", 20_000, -VECTORS[:5_000], texts=["x"] * 5_000)
-    client.flush("c")
-    wait_until("the others are added to it", lambda: served(client) == [(25_000, "v")], TIMEOUT)

@@ -230,6 +230,10 @@ pub(crate) struct Description {
     /// `Unissued`, `InProgress`, `Finished` or `Failed`.
     index_state: &'static str,
     fail_reason: String,
+    /// The kinds of index that the segments have, and the builds that remain. Absent if that is just
+    /// `indexType`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    served_by: String,
 }
 
 pub(crate) async fn describe(call: Call, request: Name) -> Result<Done<Vec<Description>>, Refusal> {
@@ -244,6 +248,7 @@ pub(crate) async fn describe(call: Call, request: Name) -> Result<Done<Vec<Descr
     let indexes = indexes.map(|index| Description {
         index_type: param(&index, "index_type"),
         metric_type: param(&index, "metric_type"),
+        served_by: param(&index, "served_by"),
         index_state: index.state().as_str_name(),
         index_name: index.index_name,
         field_name: index.field_name,

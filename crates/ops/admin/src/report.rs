@@ -13,7 +13,7 @@ use holdfast_stream_node::{ChannelRole, ChannelStatus, StreamNodeService};
 use holdfast_types::{Code, CollectionId, Failure, ShardId};
 use serde::{Deserialize, Serialize};
 
-use crate::status::{SecondBucketStatus, StorageStatus};
+use crate::status::{IndexingStatus, SecondBucketStatus, StorageStatus};
 
 /// Number of damaged objects that a report names.
 const DAMAGE_MAX: usize = 20;
@@ -128,6 +128,8 @@ pub(crate) struct RowCount {
     /// Whether deleted, replaced and expired rows are left out.
     #[serde(default)]
     pub(crate) is_exact: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) indexing: Option<IndexingStatus>,
 }
 
 /// Why a collection can't be served.

@@ -85,6 +85,7 @@ impl AdminService {
             name: meta.name.clone(),
             rows: None,
             is_exact: false,
+            indexing: None,
         }));
         let estimating = Vec::from_iter(counts.iter_mut().map(|it| self.estimate(it).boxed()));
         run_until(deadline, estimating).await;
@@ -112,8 +113,10 @@ impl AdminService {
             database: count.database.clone(),
             collection: count.name.clone(),
         };
-        let statistics = self.region.coordinator.statistics(&name, None).await;
-        count.rows = statistics.ok().map(|statistics| statistics.rows);
+        if let Ok(statistics) = self.region.coordinator.statistics(&name, None).await {
+            count.rows = Some(statistics.rows);
+            count.indexing = statistics.indexing.map(Into::into);
+        }
     }
 
     async fn count(&self, count: &mut RowCount, meta: &Arc<CollectionMeta>, may_query: bool) {

@@ -6,6 +6,7 @@ pub(crate) mod read;
 
 use std::net::SocketAddr;
 
+use holdfast_node_api::coordinator::Indexing;
 use holdfast_storage::space::Usage;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -201,10 +202,37 @@ pub struct CollectionStatus {
     /// They could not be counted exactly, so some of those may be included.
     #[serde(default)]
     pub rows_are_estimated: bool,
+    /// How far its graphs and IVF lists are, unless all are built.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub indexing: Option<IndexingStatus>,
     /// Number of replicas that were requested; 0 if no query-node serves it.
     pub replicas: u32,
     /// Its flushed rows by query-node.
     pub nodes: Vec<ServedPart>,
+}
+
+/// The graphs and IVF lists that a collection still needs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct IndexingStatus {
+    /// Flushed rows that wait for the index of a dense vector field, and are scanned meanwhile.
+    pub unindexed_rows: u64,
+    /// Rows for which `AUTOINDEX` builds a graph after their IVF lists.
+    pub rows_awaiting_graph: u64,
+    /// The estimated time for both. `None` until the first build has finished.
+    pub seconds_left: Option<u64>,
+    /// The same in words.
+    pub summary: String,
+}
+
+impl From<Indexing> for IndexingStatus {
+    fn from(indexing: Indexing) -> Self {
+        Self {
+            unindexed_rows: indexing.unindexed_rows,
+            rows_awaiting_graph: indexing.rows_awaiting_graph,
+            seconds_left: indexing.seconds_left,
+            summary: indexing.summary,
+        }
+    }
 }
 
 /// The part of a collection that one query-node serves.

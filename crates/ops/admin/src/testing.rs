@@ -201,6 +201,7 @@ fn example() -> Cluster {
         name: name.to_owned(),
         rows,
         is_exact: true,
+        indexing: None,
     };
     Cluster {
         members: vec![

@@ -120,6 +120,7 @@ interface ClusterStatus {
     database: string;
     rows: number | null;
     rows_are_estimated: boolean;
+    indexing?: { summary: string };
     replicas: number;
     nodes: { node: string; segments: number; rows: number; bytes: number; opening: number }[];
   }[];

@@ -10,24 +10,50 @@ use holdfast_types::{Bm25Params, Code, Failure, MinHashParams};
 
 use crate::{IndexKind, IndexMeta};
 
+/// The `efConstruction` of `AUTOINDEX`. On the real sets, a build with 200 takes twice as long. Its
+/// searches are faster only on word vectors, by about a sixth.
+const AUTO_EF_CONSTRUCTION: u32 = 80;
+/// The `efConstruction` of the graphs that `AUTOINDEX` has built up to release 0.5.0.
+const EARLIER_EF_CONSTRUCTION: u32 = 200;
+
 impl IndexKind {
-    /// What `AUTOINDEX` builds for dense vectors if memory is short.
+    /// What `AUTOINDEX` builds first for dense vectors, and keeps if memory is short.
     pub const AUTO_LISTS: Self = Self::Ivf {
         nlist: None,
         refine: false,
     };
+    /// The lists of [`Self::AUTO_LISTS`] once a graph was tried in their place, and searches would not have
+    /// walked it. No client can ask for this `nlist`, and earlier releases can read it.
+    pub const AUTO_KEPT_LISTS: Self = Self::Ivf {
+        nlist: Some(u32::MAX),
+        refine: false,
+    };
     /// What `AUTOINDEX` usually builds for dense vectors.
-    pub const AUTO_COMPACT: Self = Self::Hnsw {
-        m: 16,
-        ef_construction: 200,
-        fast: false,
-    };
-    /// What `AUTOINDEX` builds for dense vectors if there is memory to spare.
-    pub const AUTO_FAST: Self = Self::Hnsw {
-        m: 16,
-        ef_construction: 200,
-        fast: true,
-    };
+    pub const AUTO_COMPACT: Self = Self::auto_graph(AUTO_EF_CONSTRUCTION, false);
+    /// What `AUTOINDEX` builds for dense vectors of many dimensions if there is memory to spare.
+    pub const AUTO_FAST: Self = Self::auto_graph(AUTO_EF_CONSTRUCTION, true);
+
+    const fn auto_graph(ef_construction: u32, fast: bool) -> Self {
+        Self::Hnsw {
+            m: 16,
+            ef_construction,
+            fast,
+        }
+    }
+
+    /// Whether `AUTOINDEX` of this or an earlier release builds this kind for dense vectors.
+    #[must_use]
+    pub fn is_auto_choice(&self) -> bool {
+        let choices = [
+            Self::AUTO_LISTS,
+            Self::AUTO_KEPT_LISTS,
+            Self::AUTO_COMPACT,
+            Self::AUTO_FAST,
+            Self::auto_graph(EARLIER_EF_CONSTRUCTION, false),
+            Self::auto_graph(EARLIER_EF_CONSTRUCTION, true),
+        ];
+        choices.contains(self)
+    }
 
     /// The kind's name in the public API.
     #[must_use]
@@ -53,16 +79,17 @@ impl IndexKind {
         !matches!(self, Self::Flat | Self::BinFlat)
     }
 
-    /// Whether both are graphs that differ at most in their layouts.
+    /// Whether both are graphs, and this one's links are good enough to build `other` from them.
     #[must_use]
-    pub fn has_same_links(&self, other: &Self) -> bool {
+    pub fn has_links_for(&self, other: &Self) -> bool {
         let params = |kind: &Self| match *kind {
             Self::Hnsw {
                 m, ef_construction, ..
             } => Some((m, ef_construction)),
             _ => None,
         };
-        params(self).is_some() && params(self) == params(other)
+        let both = params(self).zip(params(other));
+        both.is_some_and(|((m, ef), (other_m, other_ef))| m == other_m && ef >= other_ef)
     }
 
     /// Encodes the kind's name and all parameters as the text that is stored.
@@ -156,6 +183,9 @@ impl fmt::Display for IndexKind {
                     " (M {m}, efConstruction {ef_construction}, layout {layout})"
                 )
             }
+            Self::Ivf { .. } if *self == Self::AUTO_KEPT_LISTS => f.write_str(
+                " (nlist by rows, refine false, kept because searches would not walk a graph)",
+            ),
             Self::Ivf { nlist, refine } => {
                 let nlist = nlist.map_or("by rows".to_owned(), |n| n.to_string());
                 write!(f, " (nlist {nlist}, refine {refine})")
@@ -214,15 +244,10 @@ impl IndexMeta {
     /// Whether a file of this kind is what the client asked for.
     #[must_use]
     pub fn accepts(&self, kind: &IndexKind) -> bool {
-        let choices = [
-            IndexKind::AUTO_LISTS,
-            IndexKind::AUTO_COMPACT,
-            IndexKind::AUTO_FAST,
-        ];
         // The constants of BM25 apply to searches, and are not in the file.
         *kind == self.kind
             || matches!(kind, IndexKind::SparseBm25(_))
-            || (choices.contains(kind) && self.is_automatic())
+            || (kind.is_auto_choice() && self.is_automatic())
     }
 
     /// The same index with another kind.
@@ -241,6 +266,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_graphs_of_earlier_releases_stay_and_lend_their_links() {
+        let earlier = IndexKind::decode("HNSW(16,200,false)").unwrap();
+        assert!(earlier.is_auto_choice() && earlier.has_links_for(&IndexKind::AUTO_FAST));
+        assert!(!IndexKind::AUTO_COMPACT.has_links_for(&earlier));
+        let named = IndexKind::decode("HNSW(8,200,false)").unwrap();
+        assert!(!named.is_auto_choice() && !named.has_links_for(&IndexKind::AUTO_COMPACT));
+    }
+
+    #[test]
     fn stored_kinds_keep_their_meaning() {
         let minhash = MinHashParams {
             element_bits: 32,
@@ -252,7 +286,9 @@ mod tests {
         };
         for (kind, text) in [
             (IndexKind::Flat, "FLAT()"),
-            (IndexKind::AUTO_FAST, "HNSW(16,200,true)"),
+            (IndexKind::AUTO_FAST, "HNSW(16,80,true)"),
+            (IndexKind::auto_graph(200, true), "HNSW(16,200,true)"),
+            (IndexKind::AUTO_KEPT_LISTS, "IVF_RABITQ(4294967295,false)"),
             (IndexKind::AUTO_LISTS, "IVF_RABITQ(0,false)"),
             (IndexKind::SparseInverted, "SPARSE_INVERTED_INDEX()"),
             (

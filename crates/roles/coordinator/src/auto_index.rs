@@ -1,4 +1,7 @@
-//! Keeps choosing what `AUTOINDEX` builds for each segment. [`plan`] has the rules.
+//! Keeps choosing what `AUTOINDEX` builds for each segment. [`plan`] divides the memory.
+//!
+//! A segment first gets IVF lists, which take a sixth of the time of a graph. The graph follows once no
+//! merge is likely to replace the segment, so a row of a bulk load gets its graph once.
 //!
 //! Nothing is stored but the files themselves. A new coordinator learns what the collections need
 //! from its first pass over them, before any rebuild is due.
@@ -12,24 +15,32 @@ use std::{
 use holdfast_index::{HnswLayout, HnswParams, IvfParams, build_bytes};
 use holdfast_meta::{CollectionMeta, IndexKind, SegmentIndex};
 use holdfast_node_api::worker::IndexJob;
+use holdfast_scan::GRAPH_ROWS_MIN;
 use holdfast_storage::{Manifest, SegmentEntry};
 use holdfast_types::{CollectionId, Failure, IndexId, SegmentId};
 
 use self::plan::{Demand, Demands, File, Tier};
-use crate::{CoordinatorService, index_jobs};
+use crate::{CoordinatorService, index_jobs, properties};
 
 mod plan;
 
-/// A file is rebuilt when another kind has been chosen for it for this many scheduling periods. By
-/// then, short-lived segments are merged. A full segment is not short-lived, so it gets the fast layout
-/// without this delay.
-const REBUILD_PERIODS: u32 = 6;
+/// A file is rebuilt when another kind has been chosen for it for this many scheduling periods. In a
+/// shard at rest, graphs replace lists without this delay.
+const REBUILD_PERIODS: u32 = 3;
+/// A segment gets no larger index while its shard has a number of rows on the move that is at least its
+/// own divided by this. A merge with those rows is then likely.
+const MOVING_DIVISOR: u64 = 4;
+/// How long a pass waits for the number of a collection's unflushed rows.
+const FRESH_WAIT: Duration = Duration::from_secs(1);
 /// The memory of a query-node that has left counts for this many periods, because it may be restarting.
 const RESTART_PERIODS: u32 = 60;
 /// Minimum number of vectors for the fast graph layout, which halves the time of a memory-bound
 /// traversal. Smaller graphs mostly stay in the CPU cache.
 const FAST_VECTORS_MIN: u64 = 50_000;
-/// The HNSW parameters that `AUTOINDEX` uses.
+/// Minimum dimension for the fast layout. Below it, the layout saves less time, and adds up to three
+/// times the bytes of the vectors to every backup and copy.
+const FAST_DIM_MIN: usize = 384;
+/// The HNSW parameters by which the memory of a build is estimated.
 const GRAPH: HnswParams = HnswParams {
     m: 16,
     ef_construction: 200,
@@ -66,51 +77,75 @@ impl AutoIndex {
 /// The index kind chosen for one index file.
 struct Choice {
     job: IndexJob,
+    /// The rows of the segment.
+    rows: u64,
+    /// Whether the segment has no file at all for the index, and so many vectors that a graph takes long.
+    needs_lists: bool,
     file: File,
     tier: Tier,
 }
 
+impl Choice {
+    /// The tier that is built if the file is missing.
+    fn first_tier(&self) -> Tier {
+        if self.needs_lists {
+            Tier::Lists
+        } else {
+            self.tier
+        }
+    }
+}
+
 impl CoordinatorService {
     /// Sets the kinds in the jobs for a collection's missing indexes, and adds the rebuilds that are due.
-    pub(crate) fn choose_kinds(
+    /// Returns the builds of all graphs that are to replace lists, due or not.
+    pub(crate) async fn choose_kinds(
         &self,
         meta: &CollectionMeta,
         manifests: &[Arc<Manifest>],
         jobs: &mut Vec<IndexJob>,
-    ) {
+    ) -> Vec<IndexJob> {
         let (choices, reason) = self.choose(meta, manifests);
-        let collections = &mut self.auto_index.lock().collections;
-        // During the first pass, what the other collections need may still be unknown.
-        let is_first_pass = !collections.contains_key(&meta.id);
-        let before = collections
-            .remove(&meta.id)
-            .map(|it| it.outdated)
-            .unwrap_or_default();
-        if choices.is_empty() {
-            return;
-        }
+        let before = self
+            .auto_index
+            .lock()
+            .collections
+            .get_mut(&meta.id)
+            .map(|it| std::mem::take(&mut it.outdated));
+        let before = before.unwrap_or_default();
+        let may_grow = |it: &Choice| it.file.has.is_some_and(|has| has < it.tier);
+        let moving = if choices.iter().any(may_grow) {
+            self.moving_rows(meta, manifests, jobs).await
+        } else {
+            HashMap::new()
+        };
         let now = self.parts.clock.monotonic();
         let delay = self
             .options
             .scheduling_interval
             .saturating_mul(REBUILD_PERIODS);
-        let segments = manifests.iter().flat_map(|m| &m.segments);
-        let full = segments.filter(|it| it.bytes >= self.options.segment_bytes / 2);
-        let full: HashSet<SegmentId> = full.map(|it| it.id).collect();
         let mut first = HashMap::new();
         let mut outdated = HashMap::new();
-        for Choice { job, file, tier } in choices {
-            let key = (job.segment, job.index);
-            if file.has.is_none() {
-                first.insert(key, tier);
-            } else if file.has != Some(tier) && meta.load.is_some() {
+        let mut graphs = Vec::new();
+        for choice in &choices {
+            let key = (choice.job.segment, choice.job.index);
+            let chosen = IndexJob {
+                kind: Some(choice.tier.kind().encode()),
+                ..choice.job.clone()
+            };
+            let has = choice.file.has.unwrap_or(choice.first_tier());
+            let gets_graph = has == Tier::Lists && choice.tier > has;
+            graphs.extend(gets_graph.then(|| chosen.clone()));
+            let moving = moving.get(&chosen.shard.index).copied().unwrap_or(0);
+            let is_unsettled = choice.tier > has && moving >= choice.rows.div_ceil(MOVING_DIVISOR);
+            if choice.file.has.is_none() {
+                first.insert(key, has);
+            } else if has != choice.tier && (gets_graph || meta.load.is_some()) && !is_unsettled {
                 let since = before.get(&key).copied().unwrap_or(now);
                 outdated.insert(key, since);
-                let skips_delay =
-                    tier == Tier::Fast && full.contains(&job.segment) && !is_first_pass;
-                if skips_delay || now.saturating_sub(since) >= delay {
-                    let kind = Some(tier.kind().encode());
-                    jobs.push(IndexJob { kind, ..job });
+                // A few moving rows may be the beginning of many, which only waiting shows.
+                if (gets_graph && moving == 0) || now.saturating_sub(since) >= delay {
+                    jobs.push(chosen);
                 }
             }
         }
@@ -119,7 +154,53 @@ impl CoordinatorService {
                 job.kind = Some(tier.kind().encode());
             }
         }
-        collections.insert(meta.id, LastPass { reason, outdated });
+        let collections = &mut self.auto_index.lock().collections;
+        if choices.is_empty() {
+            collections.remove(&meta.id);
+        } else {
+            collections.insert(meta.id, LastPass { reason, outdated });
+        }
+        graphs
+    }
+
+    /// The rows of each shard that may soon be part of a merge: those that are not flushed, wait for one of
+    /// the `missing` indexes, or are merged now or next.
+    async fn moving_rows(
+        &self,
+        meta: &CollectionMeta,
+        manifests: &[Arc<Manifest>],
+        missing: &[IndexJob],
+    ) -> HashMap<u32, u64> {
+        // While the stream-nodes don't answer, no rows arrive either.
+        let asking = self.parts.streams.fresh_segments(meta.id.into());
+        let fresh = tokio::time::timeout(FRESH_WAIT, asking).await;
+        let mut moving = HashMap::new();
+        for segment in fresh.into_iter().flatten().flatten() {
+            *moving.entry(segment.shard).or_default() += segment.rows;
+        }
+        // The commit that has caused this pass may also allow a merge that is not planned yet.
+        let mut busy = HashSet::new();
+        if properties::merges_automatically(&meta.properties)
+            && let Ok(dead_rows) = self.dead_rows().await
+        {
+            let merges = self.large_merges(meta, manifests, &dead_rows);
+            busy.extend(merges.into_iter().flat_map(|merge| merge.job.sources));
+        }
+        busy.extend(self.compactions.lock().sources());
+        let failures = self.index_failures.lock();
+        // An index that can't be built must not hold up the others.
+        let waiting = missing.iter().map(|job| (job.segment, job.index));
+        busy.extend(
+            waiting
+                .filter(|key| !failures.has_failed(*key))
+                .map(|key| key.0),
+        );
+        for manifest in manifests {
+            let segments = manifest.segments.iter().filter(|it| busy.contains(&it.id));
+            *moving.entry(manifest.shard.index).or_default() +=
+                segments.map(|it| it.rows).sum::<u64>();
+        }
+        moving
     }
 
     /// Chooses the kind to store in a new index's definition, with the reason. `None` for a compact
@@ -145,7 +226,8 @@ impl CoordinatorService {
             .load
             .as_ref()
             .map_or(1, |load| u64::from(load.replicas).min(nodes));
-        let (jobs, files) = self.automatic_files(meta, manifests, copies);
+        let mut choices = self.automatic_files(meta, manifests, copies);
+        let files: Vec<File> = choices.iter().map(|it| it.file).collect();
         let chosen: Vec<_> = meta
             .indexes
             .iter()
@@ -172,9 +254,10 @@ impl CoordinatorService {
         if meta.load.is_none() {
             demands.set(meta.id, Demand::default());
         }
-        let choices = jobs.into_iter().zip(files).zip(tiers);
-        let choices = choices.map(|((job, file), tier)| Choice { job, file, tier });
-        (choices.collect(), reason)
+        for (choice, tier) in choices.iter_mut().zip(tiers) {
+            choice.tier = tier;
+        }
+        (choices, reason)
     }
 
     /// Returns the total index memory of all query-nodes in bytes, and the number of nodes.
@@ -199,15 +282,14 @@ impl CoordinatorService {
         (*memory, budgets.len() as u64)
     }
 
-    /// The files whose kind is left to the server, and a job without a kind for each.
+    /// The files whose kind is left to the server, each with the tier that it gets if there is enough memory.
     fn automatic_files(
         &self,
         meta: &CollectionMeta,
         manifests: &[Arc<Manifest>],
         copies: u64,
-    ) -> (Vec<IndexJob>, Vec<File>) {
-        let mut jobs = Vec::new();
-        let mut files = Vec::new();
+    ) -> Vec<Choice> {
+        let mut choices = Vec::new();
         let budget = self.parts.budget.total();
         let rows_min = self.options.index_rows_min;
         // The fast layout is larger than the rows, and would be written again with each merge.
@@ -227,6 +309,10 @@ impl CoordinatorService {
             let segments: Vec<_> = segments.filter(|(_, it)| needs_file(it)).collect();
             let vectors_of = |it: &SegmentEntry| holdfast_scan::indexed_vectors(field, it);
             let all: u64 = segments.iter().map(|(_, it)| vectors_of(it)).sum();
+            let kept_lists = segments.iter().filter(|(_, it)| {
+                index_jobs::built_kind(index, it) == Some(IndexKind::AUTO_KEPT_LISTS)
+            });
+            let largest_kept = kept_lists.map(|(_, it)| vectors_of(it)).max().unwrap_or(0);
             for (shard, segment) in segments {
                 let vectors = vectors_of(segment);
                 let has = index_jobs::built_kind(index, segment).and_then(|kind| Tier::of(&kind));
@@ -236,27 +322,41 @@ impl CoordinatorService {
                 // Only segments that were sized for IVF lists can be too large for a graph.
                 let had_lists =
                     matches!(index.first_kind(), IndexKind::Ivf { .. }) || has == Some(Tier::Lists);
-                let highest = if had_lists && build(HnswLayout::Compact) > budget / 2 {
-                    Tier::Lists
-                } else if is_large && !is_churning && build(HnswLayout::Fast) <= budget / 4 {
-                    Tier::Fast
-                } else {
-                    Tier::Compact
-                };
-                files.push(File {
-                    vectors: vectors * copies,
-                    dim: dim as u64,
-                    has,
-                    highest: highest.max(has.unwrap_or(highest)),
-                });
-                jobs.push(IndexJob {
-                    shard,
-                    segment: segment.id,
-                    index: index.id,
-                    kind: None,
+                // Where one graph did not pay, those of similar segments are not tried.
+                let is_like_kept = vectors / 2 < largest_kept;
+                let highest =
+                    if is_like_kept || (had_lists && build(HnswLayout::Compact) > budget / 2) {
+                        Tier::Lists
+                    } else if is_large
+                        && dim >= FAST_DIM_MIN
+                        && !is_churning
+                        && build(HnswLayout::Fast) <= budget / 4
+                    {
+                        Tier::Fast
+                    } else {
+                        Tier::Compact
+                    };
+                let highest = highest.max(has.unwrap_or(highest));
+                let is_unindexed = segment.indexes.iter().all(|it| it.index != index.id);
+                choices.push(Choice {
+                    job: IndexJob {
+                        shard,
+                        segment: segment.id,
+                        index: index.id,
+                        kind: None,
+                    },
+                    rows: segment.rows,
+                    needs_lists: is_unindexed && vectors >= GRAPH_ROWS_MIN,
+                    file: File {
+                        vectors: vectors * copies,
+                        dim: dim as u64,
+                        has,
+                        highest,
+                    },
+                    tier: highest,
                 });
             }
         }
-        (jobs, files)
+        choices
     }
 }

@@ -88,6 +88,7 @@ impl CoordinatorService {
             .map(|(_, rows)| rows);
         Ok(Statistics {
             rows: fresh.chain(stored).sum(),
+            indexing: self.indexing(meta.id),
         })
     }
 }

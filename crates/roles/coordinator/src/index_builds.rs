@@ -2,16 +2,18 @@
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet, VecDeque},
+    sync::Arc,
     time::Duration,
 };
 
 use futures::{StreamExt, stream::FuturesUnordered};
 use holdfast_meta::{IndexMeta, SegmentIndex};
 use holdfast_node_api::{
-    coordinator::{CollectionName, IndexProgress},
+    coordinator::{CollectionName, IndexProgress, Indexing},
     worker::{IndexJob, JobOutcome},
 };
 use holdfast_runtime::Shutdown;
+use holdfast_storage::Manifest;
 use holdfast_types::{Code, CollectionId, Failure, IndexId, SegmentId, Timestamp};
 
 use crate::{CoordinatorService, index_jobs, metrics::Job};
@@ -78,11 +80,7 @@ impl CoordinatorService {
         let mut queue = Queue::default();
         let mut needs_pass = true;
         while !shutdown.is_triggered() {
-            let slots = self
-                .options
-                .index_builds_max
-                .get()
-                .max((self.parts.workers)());
+            let slots = self.build_slots();
             if has_slot(&running_jobs, slots, true) {
                 if std::mem::take(&mut needs_pass) {
                     self.find_missing_indexes(&mut missing).await;
@@ -110,6 +108,19 @@ impl CoordinatorService {
         }
     }
 
+    /// The number of builds that may run at a time.
+    fn build_slots(&self) -> usize {
+        let workers = (self.parts.workers)();
+        self.options.index_builds_max.get().max(workers)
+    }
+
+    /// How far the graphs and IVF lists of a collection are. `None` if all are built.
+    pub(crate) fn indexing(&self, collection: CollectionId) -> Option<Indexing> {
+        let (slots, now) = (self.build_slots(), self.parts.clock.monotonic());
+        let backlogs = self.index_backlogs.lock();
+        Some(backlogs.get(&collection)?.report(slots, now))
+    }
+
     /// How long to wait if nothing is announced.
     fn index_pause(&self) -> Duration {
         let now = self.parts.clock.monotonic();
@@ -124,11 +135,12 @@ impl CoordinatorService {
     async fn find_missing_indexes(&self, missing: &mut MissingIndexes) {
         let snapshot = self.parts.catalog.snapshot();
         let mut complete = true;
-        self.auto_index.lock().retain(|id| {
-            snapshot
-                .collection(id)
-                .is_some_and(|meta| !meta.indexes.is_empty())
-        });
+        let has_indexes = |id| {
+            let meta = snapshot.collection(id);
+            meta.is_some_and(|meta| !meta.indexes.is_empty() && snapshot.maintains(meta))
+        };
+        self.auto_index.lock().retain(has_indexes);
+        self.index_backlogs.lock().retain(|id, _| has_indexes(*id));
         for meta in self.index_work.take_maintained(&snapshot) {
             missing.remove(&meta.id);
             if meta.segment_indexes().next().is_none() || self.is_locked(&meta) {
@@ -139,8 +151,9 @@ impl CoordinatorService {
                     self.index_work.looked_at(meta.id, &manifests);
                     let mut jobs =
                         index_jobs::missing(&meta, &manifests, self.options.index_rows_min);
-                    self.choose_kinds(&meta, &manifests, &mut jobs);
-                    self.leave_steps_to_merges(&meta, &manifests, &mut jobs);
+                    let missing_count = jobs.len();
+                    let graphs = self.choose_kinds(&meta, &manifests, &mut jobs).await;
+                    self.set_backlog(meta.id, &manifests, &jobs[..missing_count], &graphs);
                     if !jobs.is_empty() {
                         let segments = manifests.iter().flat_map(|m| &m.segments);
                         let segments: HashMap<_, _> = segments.map(|s| (s.id, s)).collect();
@@ -180,6 +193,21 @@ impl CoordinatorService {
         }
     }
 
+    fn set_backlog(
+        &self,
+        collection: CollectionId,
+        manifests: &[Arc<Manifest>],
+        missing: &[IndexJob],
+        graphs: &[IndexJob],
+    ) {
+        let mut backlogs = self.index_backlogs.lock();
+        let backlog = backlogs.entry(collection).or_default();
+        backlog.set(manifests, missing, graphs);
+        if backlog.is_empty() {
+            backlogs.remove(&collection);
+        }
+    }
+
     /// Missing indexes that can be built now, those of loaded collections first, and rebuilds last.
     fn index_jobs_ready<'m>(
         &self,
@@ -216,8 +244,15 @@ impl CoordinatorService {
     /// Runs a job, and returns it and whether the index was built.
     async fn build(&self, job: IndexJob) -> (IndexJob, bool) {
         let key = (job.segment, job.index);
+        let clock = &self.parts.clock;
+        if let Some(backlog) = self.index_backlogs.lock().get_mut(&job.shard.collection) {
+            backlog.note_start(&job, clock.monotonic());
+        }
         let outcome = self.parts.worker.build_index(job.clone()).await;
         let is_built = matches!(outcome, Ok(JobOutcome::Done));
+        if let Some(backlog) = self.index_backlogs.lock().get_mut(&job.shard.collection) {
+            backlog.note_end(&job, is_built, clock.monotonic());
+        }
         match outcome {
             Ok(JobOutcome::Done) => self.index_failures.lock().note_success(key),
             Ok(JobOutcome::Obsolete) => {
@@ -283,7 +318,10 @@ impl CoordinatorService {
                 && index.is_automatic()
                 && let Some(reason) = self.auto_index.lock().reason(meta.id)
             {
-                *served_by = format!("{served_by}, because {reason}");
+                *served_by = match self.indexing(meta.id) {
+                    Some(indexing) => format!("{served_by}; {}", indexing.summary),
+                    None => format!("{served_by}, because {reason}"),
+                };
             }
             progress
         };

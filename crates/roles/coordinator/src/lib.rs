@@ -24,12 +24,12 @@
 //! | `auto_index`   | what `AUTOINDEX` builds for each segment                          |
 //! | `index_jobs`   | missing indexes, and the progress of builds                       |
 //! | `index_builds` | the loop that schedules index builds                              |
+//! | `index_backlog` | the vector indexes that are still to be built, and their time    |
 //! | `load`         | load and release                                                  |
 //! | `groups`       | resource groups, and which replicas they have                     |
 //! | `relocate`     | moves segments between nodes by hand                              |
 //! | `flush`        | flush, and statistics of stored segments                          |
 //! | `merge_plans`  | which segments are worth merging                                  |
-//! | `load_steps`   | how the flushes of a bulk load become one segment                 |
 //! | `dead_rows`    | which dead rows merges may drop                                   |
 //! | `delete_logs`  | when delete logs are folded into segments                         |
 //! | `encryption` | which collections are locked, and their encrypted bounds |
@@ -59,6 +59,7 @@ mod flush;
 mod functions;
 mod gc;
 mod groups;
+mod index_backlog;
 mod index_builds;
 mod index_jobs;
 mod index_params;
@@ -66,7 +67,6 @@ mod indexes;
 mod jobs;
 mod known_id;
 mod load;
-mod load_steps;
 mod merge_plans;
 mod merges;
 mod metrics;

@@ -268,14 +268,6 @@ impl CoordinatorService {
             let planned = segments.filter(|s| s.live_rows() > 0 && !s.is_mixed());
             busy.extend(planned.map(|s| s.id));
         }
-        for manifest in manifests.iter().filter(|_| mode == Mode::Automatic) {
-            if let Some(job) = self.merge_of_steps(meta, manifest, limits)
-                && !job.sources.iter().any(|id| busy.contains(id))
-            {
-                busy.extend(job.sources.iter().copied());
-                jobs.push(job);
-            }
-        }
         let sparse = meta.schema.vectors();
         let sparse = sparse.filter(|f| f.data_type == DataType::SPARSE_VECTOR);
         let fields = merge_plans::Fields {
@@ -307,7 +299,7 @@ impl CoordinatorService {
     /// The worthwhile merges of full segments. A shard has none while such a segment waits for an
     /// index: more rows may be on their way, and each merge builds the indexes of its rows again.
     /// Only a shard with many segments goes on with those merges whose result is never merged again.
-    fn large_merges(
+    pub(crate) fn large_merges(
         &self,
         meta: &CollectionMeta,
         manifests: &[Arc<Manifest>],

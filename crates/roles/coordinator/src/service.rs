@@ -20,8 +20,8 @@ use holdfast_wal::Wal;
 use parking_lot::Mutex;
 
 use crate::{
-    auto_index::AutoIndex, compactions::Compactions, failures::Failures, known_id,
-    options::Options, restores, worklist::Worklist,
+    auto_index::AutoIndex, compactions::Compactions, failures::Failures, index_backlog::Backlog,
+    known_id, options::Options, restores, worklist::Worklist,
 };
 
 /// How long the reading of a manifest waits for an object store that is down.
@@ -87,6 +87,8 @@ pub struct CoordinatorService {
     pub(crate) requested_folds: Mutex<HashSet<ShardId>>,
     pub(crate) compactions: Mutex<Compactions>,
     pub(crate) auto_index: Mutex<AutoIndex>,
+    /// The collections whose graphs or IVF lists are not all built.
+    pub(crate) index_backlogs: Mutex<HashMap<CollectionId, Backlog>>,
     /// For collections that lose rows quickly, the timestamp of the last delete that was folded.
     pub(crate) churn: Mutex<HashMap<CollectionId, Timestamp>>,
     /// Backups, restores and the recovery window.
@@ -128,6 +130,7 @@ impl CoordinatorService {
             fold_failures: Mutex::new(Failures::new(min, max)),
             compactions: Mutex::default(),
             auto_index: Mutex::default(),
+            index_backlogs: Mutex::default(),
             churn: Mutex::default(),
             parts,
             options,

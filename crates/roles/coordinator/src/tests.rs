@@ -1,5 +1,6 @@
 //! A coordinator with real metadata and manifests. The other roles are fakes.
 
+mod auto_index;
 mod ddl;
 mod field_ddl;
 pub(crate) mod fixtures;

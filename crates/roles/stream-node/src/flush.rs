@@ -176,7 +176,7 @@ impl Flusher {
             .fold((0, 0), |(r, b), e| (r + e.rows, b + e.bytes));
         if let Some(manifest) = &manifest {
             self.recent
-                .add(manifest, bytes, key_files, self.clock().monotonic());
+                .add(manifest, key_files, self.clock().monotonic());
         }
         let version = manifest.map_or(ManifestVersion(0), |m| m.version);
         shard.learn(version, cut.lsn, self.clock().monotonic())?;

@@ -1,11 +1,17 @@
 //! Chooses the index kinds that a job builds, by giving it an adjusted copy of the collection's
-//! definition.
+//! definition, and decides whether a graph of `AUTOINDEX` replaces a segment's IVF lists.
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+use holdfast_index::{HnswEffort, HnswIndex, RecallTarget};
 use holdfast_meta::{CollectionMeta, IndexKind, IndexMeta};
-use holdfast_storage::SegmentEntry;
-use holdfast_types::IndexId;
+use holdfast_storage::{IndexEntry, SegmentEntry};
+use holdfast_types::{Failure, IndexId};
+
+/// The search by which a new graph is judged. Its target is below the default, because real queries need
+/// less effort than calibration provides for.
+const TRIAL: RecallTarget = RecallTarget::new(0.95, 10);
 
 /// Returns the collection's definition with `index` set to the kind that the coordinator asks for.
 pub(crate) fn of_build(
@@ -25,6 +31,33 @@ pub(crate) fn of_build(
     meta
 }
 
+/// If `AUTOINDEX` builds a graph to replace a segment's first lists, returns the entry that the segment
+/// gets if the graph does not pay: the same file, under a label that ends further attempts.
+pub(crate) fn lists_to_keep(
+    meta: &CollectionMeta,
+    index: IndexId,
+    segment: &SegmentEntry,
+) -> Option<IndexEntry> {
+    let definition = meta.indexes.iter().find(|it| it.id == index)?;
+    let file = segment.indexes.iter().find(|it| it.index == index)?;
+    let is_attempt = definition.is_automatic()
+        && matches!(definition.kind, IndexKind::Hnsw { .. })
+        && file.kind == definition.label_of(&IndexKind::AUTO_LISTS);
+    is_attempt.then(|| IndexEntry {
+        kind: definition.label_of(&IndexKind::AUTO_KEPT_LISTS),
+        ..file.clone()
+    })
+}
+
+/// Whether searches would walk a graph that was just built. Otherwise they would scan all its rows, which
+/// IVF lists do better.
+pub(crate) fn graph_pays(file: Bytes) -> Result<bool, Failure> {
+    let graph = HnswIndex::open(file)
+        .map_err(|damage| Failure::internal(format!("a new graph can't be opened: {damage}")))?;
+    let choice = graph.choose(TRIAL.limit, HnswEffort::Recall(TRIAL), None);
+    Ok(choice.method.is_walk())
+}
+
 /// Returns the collection's definition for a merge. `AUTOINDEX` gets IVF lists if most source rows
 /// have them, and otherwise a compact graph. The coordinator chooses again if the new segment
 /// lasts.
@@ -37,11 +70,11 @@ pub(crate) fn of_merge(
     let is_open = |it: &&IndexMeta| it.is_automatic() && it.kind != IndexKind::AUTO_LISTS;
     let mut chosen = Arc::clone(meta);
     for index in meta.indexes.iter().filter(is_open) {
-        let label = index.label_of(&IndexKind::AUTO_LISTS);
+        let is_lists = |label: &str| matches!(index.kind_of_file(label), Ok(IndexKind::Ivf { .. }));
         let has_lists = |it: &&SegmentEntry| {
             it.indexes
                 .iter()
-                .any(|file| file.index == index.id && file.kind == label)
+                .any(|file| file.index == index.id && is_lists(&file.kind))
         };
         let in_lists: u64 = sources
             .iter()

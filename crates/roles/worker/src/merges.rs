@@ -273,7 +273,7 @@ impl WorkerService {
             let definition = meta.indexes.iter().find(|i| i.id == index.index);
             definition.is_some_and(|i| {
                 i.kind_of_file(&index.kind)
-                    .is_ok_and(|kind| kind.has_same_links(&i.kind))
+                    .is_ok_and(|kind| kind.has_links_for(&i.kind))
             })
         });
         let opened = match holdfast_scan::index_files(store, &with_graphs, meta).await {

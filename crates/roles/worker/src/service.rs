@@ -192,6 +192,7 @@ impl WorkerService {
             }
         };
         let index = job.index;
+        let lists = kinds::lists_to_keep(&meta, index, &entry);
         let field = definition.field();
         let rows = entry.rows;
         let graph_builder = matches!(build, IndexBuild::Hnsw { .. }).then(|| builder.name());
@@ -218,14 +219,24 @@ impl WorkerService {
                 &flag,
             )?;
             holdfast_scan::check_intact(&segment)?;
-            Ok::<_, Failure>((built, memory))
+            let kept = match lists {
+                Some(lists) if !kinds::graph_pays(built.clone())? => Some(lists),
+                _ => None,
+            };
+            Ok::<_, Failure>((built, kept, memory))
         });
-        let (bytes, _memory) = progress::logging(building, &done, job.segment, rows).await??;
+        let (bytes, kept, _memory) =
+            progress::logging(building, &done, job.segment, rows).await??;
         let size = bytes.len();
         let attempt = Uncommitted::new(store);
-        let index = self
-            .store_index(&attempt, job.shard, job.segment, definition, bytes)
-            .await?;
+        let keeps_lists = kept.is_some();
+        let index = match kept {
+            Some(lists) => lists,
+            None => {
+                self.store_index(&attempt, job.shard, job.segment, definition, bytes)
+                    .await?
+            }
+        };
         let created = self.now();
         let commit = manifests.update(job.shard, |current| {
             with_index(current, job.segment, &index, created)
@@ -233,6 +244,10 @@ impl WorkerService {
         let outcome = attempt.commit(manifests, job.shard, Box::pin(commit)).await;
         let took = self.parts.clock.monotonic().saturating_sub(started);
         match outcome {
+            Ok(_) if keeps_lists => {
+                tracing::info!(shard = %job.shard, segment = %job.segment, index = %job.index, rows, ?took, "the segment keeps its IVF lists, because searches would not walk its graph");
+                Ok(JobOutcome::Done)
+            }
             Ok(_) => {
                 counter!("holdfast_worker_indexes_built_total").increment(1);
                 histogram!("holdfast_worker_index_build_seconds").record(took.as_secs_f64());

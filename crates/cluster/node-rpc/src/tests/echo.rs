@@ -150,7 +150,10 @@ fn answers() -> Vec<Box<dyn Any>> {
         Box::new(AsIs(StoredSegmentsReply {
             segments: vec![stored],
         })),
-        Box::new(AsIs(Statistics { rows: 5 })),
+        Box::new(AsIs(Statistics {
+            rows: 5,
+            indexing: None,
+        })),
         Box::new(samples::backup_job()),
     ]
 }

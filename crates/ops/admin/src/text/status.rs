@@ -177,12 +177,13 @@ fn print_collections(collections: &[CollectionStatus], text: &mut String) {
         0 => format!("{}: {}", part.node, part.segments),
         opening => format!("{}: {} ({opening} being opened)", part.node, part.segments),
     };
+    let name_of = |collection: &CollectionStatus| match &*collection.database {
+        "" | DEFAULT_DATABASE => collection.name.clone(),
+        database => format!("{database}.{}", collection.name),
+    };
     for collection in collections {
         table.row([
-            match &*collection.database {
-                "" | DEFAULT_DATABASE => collection.name.clone(),
-                database => format!("{database}.{}", collection.name),
-            },
+            name_of(collection),
             match collection.rows {
                 Some(rows) if collection.rows_are_estimated => format!("~{rows}"),
                 Some(rows) => rows.to_string(),
@@ -194,6 +195,11 @@ fn print_collections(collections: &[CollectionStatus], text: &mut String) {
         ]);
     }
     table.print(text, "no collections");
+    for collection in collections {
+        if let Some(indexing) = &collection.indexing {
+            *text += &format!("indexing {}: {}\n", name_of(collection), indexing.summary);
+        }
+    }
 }
 
 /// Each query-node's share of the recent searches; empty if there were none.

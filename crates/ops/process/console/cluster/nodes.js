@@ -109,7 +109,7 @@ function replicaTable(status, place) {
   return pagedTable(
     loaded,
     [
-      ["Collection", (it) => link(it.database, it.name)],
+      ["Collection", (it) => [link(it.database, it.name), it.indexing && h("div", {}, muted(it.indexing.summary))]],
       ["Flushed rows are served by", (it) => it.nodes.map(served)],
       ["Replicas", (it) => it.replicas, "number"],
       ["Rows", (it) => (it.rows === null ? muted("unknown") : rowCount(it.rows, it.rows_are_estimated)), "number"],

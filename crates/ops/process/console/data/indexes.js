@@ -6,7 +6,7 @@ import { fill, h } from "../lib/dom.js";
 import { checked } from "../lib/json.js";
 import { load } from "../lib/loading.js";
 import { refresh } from "../lib/route.js";
-import { badge, button, card, code, empty, input, labelled, progress, select, table } from "../lib/widgets.js";
+import { badge, button, card, code, empty, input, labelled, muted, progress, select, table } from "../lib/widgets.js";
 import { allFields, isVector } from "./fields.js";
 
 /** @type {Record<string, string>} Examples of parameters, by index type. */
@@ -174,6 +174,7 @@ export function indexesTab(target, about) {
       ["Type", (index) => code(index.indexType)],
       ["Metric", (index) => index.metricType, "wide"],
       ["State", state],
+      ["Served by", (index) => muted(index.servedBy ?? index.indexType), "wide"],
       ["", actions, "actions"],
     ]);
   // A JSON field can have an index for each path.

@@ -2,8 +2,8 @@
 //!
 //! Every index file can use IVF lists. Graphs may fill the memory, and fast layouts half of it. If
 //! memory is short, collections get equal shares, and pass on what they do not need. A file moves
-//! up a tier only if it would fit into half the memory, so small changes cause no flapping. Shares
-//! depend on what collections need and not on what they have, so one choice never changes another.
+//! up a tier only if it would fit into less memory, so small changes cause no flapping. Shares depend
+//! on what collections need and not on what they have, so one choice never changes another.
 
 use std::collections::HashMap;
 
@@ -26,7 +26,12 @@ impl Tier {
     const ALL: [Self; 3] = [Self::Lists, Self::Compact, Self::Fast];
 
     pub(super) fn of(kind: &IndexKind) -> Option<Self> {
-        Self::ALL.into_iter().find(|tier| tier.kind() == *kind)
+        let tier = match kind {
+            IndexKind::Hnsw { fast: true, .. } => Self::Fast,
+            IndexKind::Hnsw { .. } => Self::Compact,
+            _ => Self::Lists,
+        };
+        kind.is_auto_choice().then_some(tier)
     }
 
     pub(super) fn kind(self) -> IndexKind {
@@ -115,9 +120,12 @@ impl Demands {
     /// The tier of each file of a collection whose demand was set to `own`.
     pub(super) fn choose(&self, files: &[File], own: Demand, memory: u64) -> Vec<Tier> {
         let mut tiers = vec![Tier::Lists; files.len()];
-        for (below, tier) in [(Tier::Lists, Tier::Compact), (Tier::Compact, Tier::Fast)] {
-            let [to_keep, to_gain] =
-                [memory, memory / 2].map(|memory| self.share(own, tier, memory));
+        // Every large segment begins with lists, so graphs must be within reach in most of the memory.
+        for (below, tier, less) in [
+            (Tier::Lists, Tier::Compact, memory / 10 * 9),
+            (Tier::Compact, Tier::Fast, memory / 2),
+        ] {
+            let [to_keep, to_gain] = [memory, less].map(|memory| self.share(own, tier, memory));
             let mut order: Vec<_> = files.iter().zip(&mut tiers).collect();
             // Files that already have this tier come first. IVF lists suit the largest segments
             // best.
@@ -195,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn files_move_down_one_by_one_and_come_back_at_twice_the_memory() {
+    fn files_move_down_one_by_one_and_come_back_with_more_memory() {
         let mut demands = Demands::default();
         let mut files = [MILLION; 2];
         for (megabytes, expected) in [
@@ -206,8 +214,9 @@ mod tests {
             (1_800, [Compact, Compact]),
             (1_700, [Compact, Lists]),
             (1_000, [Lists, Lists]),
-            (2_000, [Lists, Lists]),
-            (3_600, [Compact, Compact]),
+            (1_100, [Lists, Lists]),
+            (1_900, [Compact, Lists]),
+            (2_000, [Compact, Compact]),
         ] {
             assert_eq!(
                 settle(&mut demands, 1, &mut files, megabytes),

@@ -192,13 +192,13 @@ fn every_known_index_type_is_served() {
     let cases = [
         ("float", "FLAT metric_type=L2", "flat L2"),
         ("float", "FLAT", "flat COSINE"),
-        ("float", "AUTOINDEX", "hnsw 16 200 COSINE"),
-        ("float", "-", "hnsw 16 200 COSINE"),
-        ("float", "- metric_type=IP", "hnsw 16 200 IP"),
+        ("float", "AUTOINDEX", "hnsw 16 80 COSINE"),
+        ("float", "-", "hnsw 16 80 COSINE"),
+        ("float", "- metric_type=IP", "hnsw 16 80 IP"),
         (
             "float",
             "AUTOINDEX metric_type=cosine params={}",
-            "hnsw 16 200 COSINE",
+            "hnsw 16 80 COSINE",
         ),
         ("float", "HNSW M=2 efConstruction=1", "hnsw 2 1 COSINE"),
         ("float", "HNSW layout=compact", "hnsw 16 200 COSINE"),

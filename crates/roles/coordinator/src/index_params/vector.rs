@@ -362,6 +362,13 @@ fn dense(field: &FieldSchema, index_type: &str, params: &ParamMap) -> Result<Ind
     let fast = params
         .get(LAYOUT)
         .is_some_and(|layout| layout.eq_ignore_ascii_case("fast"));
+    if index_type == AUTOINDEX {
+        return Ok(if fast {
+            IndexKind::AUTO_FAST
+        } else {
+            IndexKind::AUTO_COMPACT
+        });
+    }
     let (m, ef_construction) = if index_type.starts_with("HNSW") {
         graph_params(params)?
     } else {

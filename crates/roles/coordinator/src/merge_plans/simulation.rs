@@ -100,7 +100,6 @@ fn simulate(stream: Stream) -> Shard {
     let mut inserted = 0;
     let mut flushed = 0;
     let mut resumes = 0;
-    let mut last_flush_bytes = 0;
     for now in 0..DAY {
         if now >= resumes {
             rows += rng.random_range(1..2 * stream.rows_per_second);
@@ -114,7 +113,6 @@ fn simulate(stream: Stream) -> Shard {
             live_rows: rows,
             partitions: 1,
             flushed_segments: shard.segments(),
-            last_flush_bytes,
             since_insert: Duration::from_secs(now - inserted),
             since_flush: Duration::from_secs(now - flushed),
             is_searched: stream.is_searched,
@@ -126,7 +124,6 @@ fn simulate(stream: Stream) -> Shard {
         if is_due {
             shard.write(rows);
             shard.flushes += 1;
-            last_flush_bytes = fresh.bytes;
             shard.flushed_rows += std::mem::take(&mut rows);
             flushed = now;
         }

@@ -1,7 +1,7 @@
 //! DDL of databases, collections and partitions, flush, and row counts.
 
 use holdfast_node_api::{
-    coordinator::{AlterParams, CreateCollection, Pair, Statistics},
+    coordinator::{AlterParams, CreateCollection, Pair},
     stream_node::FreshSegment,
 };
 use holdfast_types::{Code, CollectionSchema, PartitionId, SegmentId, ShardId, Timestamp};
@@ -378,14 +378,9 @@ async fn rows_are_counted_fresh_and_stored_without_the_dead() {
     *w.streams.fresh.lock() = vec![fresh(p, 5)];
     let c_name = on("c");
     let count = w.service.statistics(&c_name, None).await.unwrap();
-    assert_eq!(
-        count,
-        Statistics {
-            rows: 1_900 + 2_000 + 5
-        }
-    );
+    assert_eq!(count.rows, 1_900 + 2_000 + 5);
     let count = w.service.statistics(&c_name, Some("p")).await.unwrap();
-    assert_eq!(count, Statistics { rows: 2_005 });
+    assert_eq!(count.rows, 2_005);
     let missing = w.service.statistics(&c_name, Some("q")).await.unwrap_err();
     assert_eq!(
         (missing.code, &*missing.message),

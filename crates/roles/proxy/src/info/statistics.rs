@@ -26,7 +26,7 @@ pub(crate) async fn collection(
     let statistics = proxy.coordinator.statistics(&name, None).await?;
     Ok(milvus::GetCollectionStatisticsResponse {
         status: Some(status::ok()),
-        stats: stats(statistics),
+        stats: stats(statistics.rows),
     })
 }
 
@@ -42,6 +42,7 @@ pub(crate) async fn partition(
             let namespaces = Namespaces::of(proxy, meta, 0)?;
             Statistics {
                 rows: namespaces.rows(&request.partition_name).await?,
+                indexing: None,
             }
         } else {
             check_name(NameOf::Partition, &request.partition_name)?;
@@ -52,11 +53,10 @@ pub(crate) async fn partition(
         };
     Ok(milvus::GetPartitionStatisticsResponse {
         status: Some(status::ok()),
-        stats: stats(statistics),
+        stats: stats(statistics.rows),
     })
 }
 
-fn stats(statistics: Statistics) -> Vec<KeyValuePair> {
-    let Statistics { rows } = statistics;
+fn stats(rows: u64) -> Vec<KeyValuePair> {
     vec![kv::pair("row_count", rows.to_string())]
 }

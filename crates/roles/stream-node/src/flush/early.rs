@@ -2,8 +2,7 @@
 //!
 //! A search scans every row in memory. Flushing ends that, but small segments cost merges. So a
 //! shard is flushed early only if its rows slow searches down noticeably, and if either its inserts
-//! have paused or it is being searched. A bulk load that nobody searches is flushed in growing steps
-//! until it fills whole segments, so that workers index its first rows while the others arrive.
+//! have paused or it is being searched. A bulk load that nobody searches fills whole segments.
 
 use std::{collections::HashMap, time::Duration};
 
@@ -24,10 +23,6 @@ const SEGMENT_ROWS_MIN: u64 = 5_000;
 const BYTES_PER_SEGMENT: u64 = 1 << 20;
 /// A search of a shard that is divided by vector or namespace seldom visits more segments than this.
 const VISITED_SEGMENTS: u64 = 64;
-/// The first step of a bulk load is this many times the smallest early flush.
-const FIRST_STEP: u64 = 4;
-/// Each step is this many times the one before. Segments that differ so much are not merged.
-const STEP_GROWTH: u64 = 3;
 /// Maximum number of shards flushed early in one round, so that full shards do not wait behind
 /// thousands.
 const ROUND_MAX: usize = 16;
@@ -43,8 +38,6 @@ pub struct FreshRows {
     pub partitions: u64,
     /// Number of segments that the shard has already.
     pub flushed_segments: u64,
-    /// The bytes that the last flush wrote, or 0 if it was not recent.
-    pub last_flush_bytes: u64,
     /// The time since the last insert.
     pub since_insert: Duration,
     /// Time since the last flush.
@@ -65,15 +58,14 @@ impl FreshRows {
         } else {
             self.since_insert
         };
-        let are_many = |times: u64| {
-            self.bytes / times >= options.early_flush_bytes.max(unnoticed)
-                && self.live_rows / times >= self.partitions.max(1) * SEGMENT_ROWS_MIN
+        let segment_rows_min = if self.needs_large_segments {
+            GRAPH_ROWS_MIN
+        } else {
+            SEGMENT_ROWS_MIN
         };
-        let get_index =
-            !self.needs_large_segments || self.live_rows >= self.partitions.max(1) * GRAPH_ROWS_MIN;
-        let have_waited = are_many(1) && waited >= options.early_flush_delay;
-        let are_step = are_many(FIRST_STEP) && self.bytes / STEP_GROWTH >= self.last_flush_bytes;
-        get_index && (have_waited || are_step)
+        self.bytes >= options.early_flush_bytes.max(unnoticed)
+            && self.live_rows >= self.partitions.max(1) * segment_rows_min
+            && waited >= options.early_flush_delay
     }
 }
 
@@ -141,10 +133,9 @@ impl Flusher {
             bytes: segments().map(|s| s.bytes()).sum(),
             live_rows: rows.saturating_sub(deleted),
             partitions: shard.partitions().len() as u64,
-            flushed_segments: last.map_or(0, |(_, segments, _)| segments),
-            last_flush_bytes: last.map_or(0, |(.., bytes)| bytes),
+            flushed_segments: last.map_or(0, |(_, segments)| segments),
             since_insert: Duration::ZERO,
-            since_flush: last.map_or(Duration::MAX, |(at, ..)| now.saturating_sub(at)),
+            since_flush: last.map_or(Duration::MAX, |(at, _)| now.saturating_sub(at)),
             is_searched: segments().any(|s| s.is_searched()),
             needs_large_segments: false,
         };
@@ -165,31 +156,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bulk_load_is_flushed_in_growing_steps() {
-        let is_due = |mib: u64, last_mib: u64| {
-            let fresh = FreshRows {
-                bytes: mib << 20,
-                live_rows: mib * 700,
-                partitions: 1,
-                flushed_segments: 1,
-                last_flush_bytes: last_mib << 20,
-                since_insert: Duration::ZERO,
-                since_flush: Duration::ZERO,
-                is_searched: false,
-                needs_large_segments: true,
-            };
-            fresh.are_due(&Options::default())
-        };
-        assert!(!is_due(31, 0) && is_due(32, 0));
-        assert!(!is_due(95, 32) && is_due(96, 32));
-    }
-
-    #[test]
     fn rows_are_due_when_they_are_many_and_their_inserts_pause_or_they_are_searched() {
         const LONG: Duration = Duration::from_secs(3);
         const SHORT: Duration = Duration::from_millis(2_999);
         type Change = fn(&mut FreshRows);
-        let cases: [(Change, bool); 11] = [
+        let cases: [(Change, bool); 12] = [
             (|_| {}, true),
             (|f| f.bytes -= 1, false),
             (|f| f.live_rows -= 1, false),
@@ -204,6 +175,10 @@ mod tests {
             ),
             (|f| f.flushed_segments += 1, false),
             (|f| f.since_insert = SHORT, false),
+            (
+                |f| (f.since_insert, f.bytes, f.live_rows) = (SHORT, 400 << 20, 300_000),
+                false,
+            ),
             (|f| (f.since_insert, f.is_searched) = (SHORT, true), true),
             (|f| f.since_flush = SHORT, true),
             (
@@ -217,7 +192,6 @@ mod tests {
                 live_rows: 10_000,
                 partitions: 2,
                 flushed_segments: 8,
-                last_flush_bytes: 0,
                 since_insert: LONG,
                 since_flush: LONG,
                 is_searched: false,

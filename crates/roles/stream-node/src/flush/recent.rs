@@ -18,8 +18,6 @@ struct LastFlush {
     at: Duration,
     /// The number of segments in the flush's manifest.
     segments: u64,
-    /// The size of the segments that the flush wrote.
-    bytes: u64,
     key_files: KeyFiles,
 }
 
@@ -29,7 +27,7 @@ pub(super) struct RecentFlushes(Mutex<HashMap<ShardId, LastFlush>>);
 
 impl RecentFlushes {
     /// Records the flush that committed this manifest.
-    pub(super) fn add(&self, manifest: &Manifest, bytes: u64, key_files: KeyFiles, at: Duration) {
+    pub(super) fn add(&self, manifest: &Manifest, key_files: KeyFiles, at: Duration) {
         let rows = manifest.segments.iter().map(|s| s.rows);
         let mut flushes = self.0.lock();
         if rows.fold(0, u64::saturating_add) < ROWS_MIN {
@@ -39,18 +37,15 @@ impl RecentFlushes {
         let flush = LastFlush {
             at,
             segments: manifest.active_segments().count() as u64,
-            bytes,
             key_files,
         };
         flushes.insert(manifest.shard, flush);
     }
 
-    /// When the shard was flushed, how many segments it had then, and how many bytes were written.
-    pub(super) fn last(&self, shard: ShardId) -> Option<(Duration, u64, u64)> {
+    /// When the shard was flushed, and how many segments it had then.
+    pub(super) fn last(&self, shard: ShardId) -> Option<(Duration, u64)> {
         let flushes = self.0.lock();
-        flushes
-            .get(&shard)
-            .map(|last| (last.at, last.segments, last.bytes))
+        flushes.get(&shard).map(|last| (last.at, last.segments))
     }
 
     pub(super) fn take_key_files(&self, shard: ShardId) -> KeyFiles {
