@@ -3,14 +3,15 @@
     python benches/large_cluster.py --bin target/release/holdfast --data sift --rows 9000000
 
 It loads the rows, searches them, loses a query-node, makes a backup, and restores that into a new cluster. The
-cluster has three log-nodes, two query-nodes with one replica, and one process with the other node roles. Ten million
-rows of 128 dimensions take about an hour of CPU time, and up to 60 GB in --scratch.
+cluster has three log-nodes, two query-nodes with one replica, and one process with the other node roles. Run it on an idle
+machine. Five million rows of 128 dimensions take about an hour of CPU time, and 30 GB in --scratch.
 """
 
 from __future__ import annotations
 
 import argparse
 import contextlib
+import os
 import re
 import shutil
 import sys
@@ -123,7 +124,7 @@ class Run:
 
 
 @contextlib.contextmanager
-def running(folder: Path, binary: Path, vectors: sets.Vectors, last_hits: np.ndarray) -> Iterator[Run]:
+def running(folder: Path, vectors: sets.Vectors, last_hits: np.ndarray) -> Iterator[Run]:
     """A new cluster with an empty bucket. Its data is deleted afterwards."""
     folder.mkdir()
     cluster = Cluster(folder, LAYOUT)
@@ -131,7 +132,7 @@ def running(folder: Path, binary: Path, vectors: sets.Vectors, last_hits: np.nda
     # These settings replace those that the tests need.
     env = store.env() | trust_one_authority(folder)
     for node in cluster.nodes:
-        node.binary, node.env = binary, env
+        node.env = env
     try:
         yield Run(cluster.start(), vectors, last_hits)
     finally:
@@ -199,6 +200,8 @@ def main() -> None:
     parser.add_argument("--scratch", type=Path, help="the folder for all data (default: the temporary one)")
     options = parser.parse_args()
     require_release_build(options.bin)
+    # The nodes and the commands find their binary there.
+    os.environ["HOLDFAST_BIN"] = str(options.bin.resolve())
     vectors = sets.load(options.data, options.rows, TIMED + LEARNING)
     if vectors.metric == "IP":
         parser.error("--data: recall is measured by Euclidean distances, so use a set for L2 or COSINE")
@@ -207,7 +210,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory(prefix="holdfast-large-", dir=options.scratch) as scratch:
         backups = Path(scratch) / "backups"
         backups.mkdir()
-        with running(Path(scratch) / "first", options.bin.resolve(), vectors, last_hits) as run:
+        with running(Path(scratch) / "first", vectors, last_hits) as run:
             load(run)
             usual_ms = run.report_searches("at rest")
             report_sizes(run)
@@ -216,7 +219,7 @@ def main() -> None:
                 run.command("backup", "create", "all", "--to", str(backups))
         size = sum(path.stat().st_size for path in backups.rglob("*") if path.is_file())
         print(f"the backup: {size / vectors.rows.nbytes:.2f} x the vectors", flush=True)
-        with running(Path(scratch) / "second", options.bin.resolve(), vectors, last_hits) as run:
+        with running(Path(scratch) / "second", vectors, last_hits) as run:
             with run.timed("from the start of a restore to the first answer"):
                 run.command("restore", "collection", NAME, "--from", str(backups / "all"))
                 run.client.load_collection(NAME)

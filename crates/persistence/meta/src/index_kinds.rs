@@ -10,8 +10,8 @@ use holdfast_types::{Bm25Params, Code, Failure, MinHashParams};
 
 use crate::{IndexKind, IndexMeta};
 
-/// The `efConstruction` of `AUTOINDEX`. On the real sets, a build with 200 takes twice as long. Its
-/// searches are faster only on word vectors, by about a sixth.
+/// The `efConstruction` of `AUTOINDEX`. On the real sets, a build with 200 takes up to twice as long,
+/// and makes searches noticeably faster only on word vectors.
 const AUTO_EF_CONSTRUCTION: u32 = 80;
 /// The `efConstruction` of the graphs that `AUTOINDEX` has built up to release 0.5.0.
 const EARLIER_EF_CONSTRUCTION: u32 = 200;
