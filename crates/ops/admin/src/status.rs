@@ -220,7 +220,7 @@ pub struct IndexingStatus {
     pub rows_awaiting_graph: u64,
     /// The estimated time for both. `None` until the first build has finished.
     pub seconds_left: Option<u64>,
-    /// The same in words.
+    /// The waiting rows and the time left, as a phrase for people.
     pub summary: String,
 }
 

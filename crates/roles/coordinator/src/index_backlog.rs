@@ -17,7 +17,7 @@ const GRAPH_WORK: u64 = 6;
 /// A build that takes longer than expected is still assumed to have this share of its time left.
 const LEFT_MIN: f64 = 0.1;
 
-/// One index file that is to be built.
+/// The build of a graph or of IVF lists for one index of one segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Build {
     segment: SegmentId,
