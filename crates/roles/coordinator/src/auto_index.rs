@@ -40,11 +40,6 @@ const FAST_VECTORS_MIN: u64 = 50_000;
 /// Minimum dimension for the fast layout. Below it, the layout saves less time, and adds up to three
 /// times the bytes of the vectors to every backup and copy.
 const FAST_DIM_MIN: usize = 384;
-/// The HNSW parameters by which the memory of a build is estimated.
-const GRAPH: HnswParams = HnswParams {
-    m: 16,
-    ef_construction: 200,
-};
 
 /// What the coordinator remembers between its passes. Times are monotonic.
 #[derive(Default)]
@@ -74,6 +69,15 @@ impl AutoIndex {
     }
 }
 
+/// The builds that replace existing index files of a collection.
+#[derive(Default)]
+pub(crate) struct Rebuilds {
+    /// The builds that may start now.
+    pub(crate) due: Vec<IndexJob>,
+    /// The builds of all graphs that are to replace lists, due or not.
+    pub(crate) graphs: Vec<IndexJob>,
+}
+
 /// The index kind chosen for one index file.
 struct Choice {
     job: IndexJob,
@@ -97,14 +101,14 @@ impl Choice {
 }
 
 impl CoordinatorService {
-    /// Sets the kinds in the jobs for a collection's missing indexes, and adds the rebuilds that are due.
-    /// Returns the builds of all graphs that are to replace lists, due or not.
+    /// Sets the kinds in the jobs for a collection's `missing` indexes, and finds the files that are to
+    /// be replaced.
     pub(crate) async fn choose_kinds(
         &self,
         meta: &CollectionMeta,
         manifests: &[Arc<Manifest>],
-        jobs: &mut Vec<IndexJob>,
-    ) -> Vec<IndexJob> {
+        missing: &mut [IndexJob],
+    ) -> Rebuilds {
         let (choices, reason) = self.choose(meta, manifests);
         let before = self
             .auto_index
@@ -115,7 +119,7 @@ impl CoordinatorService {
         let before = before.unwrap_or_default();
         let may_grow = |it: &Choice| it.file.has.is_some_and(|has| has < it.tier);
         let moving = if choices.iter().any(may_grow) {
-            self.moving_rows(meta, manifests, jobs).await
+            self.moving_rows(meta, manifests, missing).await
         } else {
             HashMap::new()
         };
@@ -126,7 +130,7 @@ impl CoordinatorService {
             .saturating_mul(REBUILD_PERIODS);
         let mut first = HashMap::new();
         let mut outdated = HashMap::new();
-        let mut graphs = Vec::new();
+        let mut rebuilds = Rebuilds::default();
         for choice in &choices {
             let key = (choice.job.segment, choice.job.index);
             let chosen = IndexJob {
@@ -135,7 +139,7 @@ impl CoordinatorService {
             };
             let has = choice.file.has.unwrap_or(choice.first_tier());
             let gets_graph = has == Tier::Lists && choice.tier > has;
-            graphs.extend(gets_graph.then(|| chosen.clone()));
+            rebuilds.graphs.extend(gets_graph.then(|| chosen.clone()));
             let moving = moving.get(&chosen.shard.index).copied().unwrap_or(0);
             let is_unsettled = choice.tier > has && moving >= choice.rows.div_ceil(MOVING_DIVISOR);
             if choice.file.has.is_none() {
@@ -145,11 +149,11 @@ impl CoordinatorService {
                 outdated.insert(key, since);
                 // A few moving rows may be the beginning of many, which only waiting shows.
                 if (gets_graph && moving == 0) || now.saturating_sub(since) >= delay {
-                    jobs.push(chosen);
+                    rebuilds.due.push(chosen);
                 }
             }
         }
-        for job in jobs {
+        for job in missing {
             if let Some(tier) = first.get(&(job.segment, job.index)) {
                 job.kind = Some(tier.kind().encode());
             }
@@ -160,7 +164,7 @@ impl CoordinatorService {
         } else {
             collections.insert(meta.id, LastPass { reason, outdated });
         }
-        graphs
+        rebuilds
     }
 
     /// The rows of each shard that may soon be part of a merge: those that are not flushed, wait for one of
@@ -316,8 +320,15 @@ impl CoordinatorService {
             for (shard, segment) in segments {
                 let vectors = vectors_of(segment);
                 let has = index_jobs::built_kind(index, segment).and_then(|kind| Tier::of(&kind));
-                let build =
-                    |layout| build_bytes(vectors, dim, GRAPH, layout, self.parts.graph_builder);
+                let build = |layout| {
+                    build_bytes(
+                        vectors,
+                        dim,
+                        HnswParams::TYPICAL,
+                        layout,
+                        self.parts.graph_builder,
+                    )
+                };
                 let is_large = all >= FAST_VECTORS_MIN && vectors >= FAST_VECTORS_MIN.min(all / 8);
                 // Only segments that were sized for IVF lists can be too large for a graph.
                 let had_lists =

@@ -16,11 +16,6 @@ const LARGE_BUILD_BYTES_MAX: u64 = 8 << 30;
 const SCALAR_INDEX_COPIES: u64 = 6;
 /// The number of rows for which build memory is estimated. The estimate is then scaled linearly.
 const SAMPLE: u64 = 1 << 20;
-/// The HNSW parameters that are assumed for a field without an index.
-const LIKELY: HnswParams = HnswParams {
-    m: 16,
-    ef_construction: 200,
-};
 
 /// Returns a collection's maximum segment size, for workers with this memory budget and graph
 /// builder.
@@ -98,7 +93,7 @@ fn index_bytes(meta: &CollectionMeta, field: &FieldSchema, builder: GraphBuilder
             let nlist = nlist.map(|_| u32::MAX);
             return IvfParams { nlist, refine }.build_bytes(SAMPLE, dim);
         }
-        _ => (LIKELY, HnswLayout::Compact),
+        _ => (HnswParams::TYPICAL, HnswLayout::Compact),
     };
     build_bytes(SAMPLE, dim, params, layout, builder)
 }

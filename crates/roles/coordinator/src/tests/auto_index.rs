@@ -57,9 +57,11 @@ impl World {
         let entries = segments.iter().zip(0..).map(entry).collect();
         let manifests = [Arc::new(fixtures::manifest(entries))];
         let mut jobs = index_jobs::missing(&meta, &manifests, Some(1_024));
-        self.service
+        let rebuilds = self
+            .service
             .choose_kinds(&meta, &manifests, &mut jobs)
             .await;
+        jobs.extend(rebuilds.due);
         let kind = |text: Option<String>| IndexKind::decode(&text.unwrap()).unwrap();
         let builds = jobs.into_iter().map(|job| (job.segment.0, kind(job.kind)));
         builds.collect()

@@ -147,6 +147,7 @@ impl Replay<'_> {
                 && self.missed(&rule, Family::Row, 2.5) <= tolerated
                 && self.missed(&rule, Family::Row, 0.5) <= missed
                 && self.missed(&rule, Family::Noisy, 0.0) <= tolerated
+                && self.missed(&rule, Family::Centre, 0.5) <= tolerated
                 && self.missed(&rule, Family::Pair, -0.5) <= PAIR_TOLERANCE * missed;
             *(if is_enough { &mut high } else { &mut low }) = rule.confidence;
         }

@@ -18,15 +18,17 @@ pub(super) enum Family {
     Row,
     /// The mean of five rows, as a recommender's query is.
     Mean,
+    /// The mean of twenty rows. It lies near the centre of all rows, where few are and few links lead.
+    Centre,
     /// The mean of two rows. A walk that finds one row's neighbourhood sees no sign of the other's.
     Pair,
     /// A row with as much noise as rows differ from their mean, like a query from another model.
     Noisy,
 }
 
-const FAMILIES: [Family; 8] = {
-    use Family::{Mean, Noisy, Pair, Row};
-    [Row, Mean, Row, Pair, Mean, Row, Mean, Noisy]
+const FAMILIES: [Family; 9] = {
+    use Family::{Centre, Mean, Noisy, Pair, Row};
+    [Row, Mean, Row, Pair, Mean, Row, Mean, Noisy, Centre]
 };
 /// One in this many rounds through [`FAMILIES`] is for the largest limit. It costs most, and varies least.
 const ROUNDS_PER_LARGE: usize = 4;
@@ -107,6 +109,7 @@ impl Iterator for Samples<'_> {
         let (vector, own_row) = match family {
             Family::Row => (self.rows.to_vec(row), Some(row as u32)),
             Family::Mean => (self.mean_of(5), None),
+            Family::Centre => (self.mean_of(20), None),
             Family::Pair => (self.mean_of(2), None),
             Family::Noisy => (self.with_noise(row), Some(row as u32)),
         };

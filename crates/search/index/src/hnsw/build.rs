@@ -61,6 +61,13 @@ pub struct HnswParams {
 }
 
 impl HnswParams {
+    /// The parameters by which the memory of a graph is estimated before its own are chosen. Only `m`
+    /// matters for that.
+    pub const TYPICAL: Self = Self {
+        m: 16,
+        ef_construction: 80,
+    };
+
     /// Clamps an index definition's parameters to the supported ranges. Milvus allows larger values
     /// than a graph can have.
     #[must_use]

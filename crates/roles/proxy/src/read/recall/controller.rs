@@ -14,7 +14,7 @@ use super::{
     profile::{CENTRE_QUERIES, Drift, Profile, Traits},
 };
 
-/// The first queries of a class all get the calibrated effort.
+/// The first queries of a class get at least the calibrated effort.
 const CALIBRATED_QUERIES: u64 = 256;
 /// Maximum number of kinds. A further one replaces the least recently used.
 const KINDS_MAX: usize = 4;
@@ -130,10 +130,9 @@ impl Controller {
 
     /// The level of a query of this kind.
     pub(super) fn level_of(&self, kind: Option<KindId>, traits: Option<&Traits>) -> f32 {
-        let kind = kind.filter(|_| self.queries >= CALIBRATED_QUERIES);
         let kind = kind.and_then(|id| self.kinds.get(&id));
         let level = kind.map_or(0.0, |(kind, _)| kind.level(traits));
-        if self.may_lower {
+        if self.may_lower && self.queries >= CALIBRATED_QUERIES {
             level
         } else {
             level.max(0.0)

@@ -69,7 +69,12 @@ impl Kind {
         let spacings = [
             is_learning.then(|| (LEARNING_SPACING * self.level.min(0.0).exp2()).max(SPACING_MIN)),
             (self.shortfall > SHORTFALL_DOUBTED).then_some(DOUBT_SPACING),
-            (self.samples.len() < FIRST_SAMPLES).then_some(FIRST_SPACING),
+            // Until then, nothing shows whether the calibrated effort is enough for these queries.
+            (self.samples.len() < FIRST_SAMPLES).then_some(if can_save {
+                SPACING_MIN
+            } else {
+                FIRST_SPACING
+            }),
         ];
         spacings.into_iter().flatten().reduce(f32::min)
     }

@@ -168,6 +168,20 @@ fn the_effort_rises_for_queries_that_calibration_has_missed() {
 }
 
 #[test]
+fn the_first_queries_get_more_effort_as_soon_as_samples_show_the_need() {
+    World::each(|world| {
+        // At the calibrated effort, these miss four times what is allowed.
+        let queries = Queries {
+            needed: 2.0,
+            ..EASY
+        };
+        world.mix(1, queries, 130);
+        let missed = world.mix(1, queries, 100);
+        assert!(missed < 3.0 * ALLOWED, "{missed}");
+    });
+}
+
+#[test]
 fn a_cautious_class_only_raises_the_effort() {
     World::each(|world| {
         world.controller = Controller::new(TARGET, false);
