@@ -42,7 +42,8 @@ pub fn write_set(dir: &Path, hosts: &[String]) -> Result<(), IssueError> {
 }
 
 /// The hosts that a certificate is for, or `None` if the file has no usable certificate.
-fn hosts_of(file: &Path) -> Option<Vec<String>> {
+#[must_use]
+pub fn hosts_of(file: &Path) -> Option<Vec<String>> {
     let der = CertificateDer::from_pem_file(file).ok()?;
     let (_, certificate) = X509Certificate::from_der(&der).ok()?;
     let names = certificate.subject_alternative_name().ok()??.value;

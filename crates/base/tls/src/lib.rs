@@ -8,6 +8,7 @@
 //! | [`listener`]     | [`Listener`]: a port that accepts connections                      |
 //! | `serve`          | the HTTP server behind a port                                      |
 //! | [`connector`]    | [`Connector`]: connections to other processes of the cluster       |
+//! | [`dialer`]       | [`Dialer`]: attempts to connect that outlive their callers         |
 //! | [`connection`]   | [`Connection`]: the bytes of one connection                        |
 //! | [`status`]       | short requests of an operator to the HTTP port of a process        |
 //! | [`authority`]    | issues certificates                                                |
@@ -18,6 +19,7 @@ pub mod certificates;
 pub mod connection;
 pub mod connector;
 pub mod dev;
+pub mod dialer;
 pub mod listener;
 mod opening;
 pub mod options;
@@ -30,6 +32,7 @@ mod tests;
 pub use certificates::{CertificateError, Certificates, install_provider};
 pub use connection::Connection;
 pub use connector::Connector;
+pub use dialer::Dialer;
 pub use listener::{Acceptor, Listener};
 pub use options::{Mode, Options, PeerMode, PeerOptions};
 pub use serve::Handler;

@@ -11,8 +11,8 @@ use tokio::{
 };
 
 use crate::{
-    Acceptor, Certificates, Connection, Connector, Listener, Mode, Options, PeerMode, PeerOptions,
-    dev::write_set,
+    Acceptor, Certificates, Connection, Connector, Dialer, Listener, Mode, Options, PeerMode,
+    PeerOptions, dev::write_set,
 };
 
 /// Much longer than anything here takes.
@@ -326,4 +326,41 @@ fn a_certificate_for_other_hosts_is_reported() {
         "{refused}"
     );
     assert!(refused.contains("db.example"), "{refused}");
+}
+
+#[tokio::test]
+async fn callers_that_give_up_share_one_attempt_to_connect() {
+    let dir = new_set();
+    let (mut port, address) = peer_port(dir.path(), PeerMode::Require).await;
+    let dialer = Dialer::new(connector(dir.path(), PeerMode::Require), address.into());
+    // The port does not answer the handshake before it is asked for a connection.
+    for _ in 0..5 {
+        let gave_up = timeout(Duration::from_millis(1), dialer.connect()).await;
+        assert!(gave_up.is_err());
+    }
+    let exchange = async {
+        let (connected, mut accepted) = tokio::join!(dialer.connect(), port.accept());
+        let mut connected = connected.unwrap();
+        connected.write_all(b"x").await.unwrap();
+        connected.flush().await.unwrap();
+        // An attempt of an earlier caller would have been accepted first, and would be closed.
+        accepted.read_u8().await.unwrap()
+    };
+    assert_eq!(timeout(PATIENCE, exchange).await.unwrap(), b'x');
+}
+
+#[tokio::test]
+async fn an_earlier_refusal_is_not_given_to_a_later_caller() {
+    let free = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = free.local_addr().unwrap();
+    drop(free);
+    let dialer = Dialer::new(Connector::default(), address.to_string().into());
+    assert!(futures::FutureExt::now_or_never(dialer.connect()).is_none());
+    // The abandoned attempt began first, so it is refused by the time that this one is.
+    for _ in 0..3 {
+        TcpStream::connect(address).await.unwrap_err();
+        tokio::task::yield_now().await;
+    }
+    let _port = TcpListener::bind(address).await.unwrap();
+    dialer.connect().await.unwrap();
 }

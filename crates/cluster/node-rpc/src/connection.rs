@@ -13,23 +13,19 @@ use std::{
         atomic::{AtomicBool, Ordering},
     },
     task::{Context, Poll, ready},
-    time::Duration,
 };
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use holdfast_runtime::blocking::run_in_place;
-use holdfast_tls::Connector;
+use holdfast_tls::{Connector, Dialer};
 use http_body::{Frame, SizeHint};
 use hyper::{
     body::Incoming,
     client::conn::http2::{self, SendRequest},
 };
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use tokio::{
-    sync::Mutex,
-    time::{Instant, timeout},
-};
+use tokio::{sync::Mutex, time::Instant};
 use tonic::{Status, body::Body};
 
 use crate::{
@@ -39,17 +35,13 @@ use crate::{
     },
 };
 
-/// A node that accepts no connection within this time is unreachable.
-const CONNECT_MAX: Duration = Duration::from_secs(1);
 /// Maximum size of response headers, in bytes. It fits a fully percent-encoded failure message and
 /// the other headers.
 const HEADERS_MAX: u32 = 4 * failure::MESSAGE_BYTES_MAX as u32;
 
 /// A connection to one address.
 pub(crate) struct Connection {
-    /// `host:port`.
-    address: Arc<str>,
-    connector: Connector,
+    dialer: Dialer,
     state: Mutex<State>,
 }
 
@@ -83,8 +75,7 @@ impl Connection {
     pub(crate) fn new(address: Arc<str>, connector: Connector) -> Arc<Self> {
         let state = Mutex::default();
         Arc::new(Self {
-            address,
-            connector,
+            dialer: Dialer::new(connector, address),
             state,
         })
     }
@@ -104,25 +95,15 @@ impl Connection {
         {
             return Err(ConnectionError(why.to_string()));
         }
-        // Connect in a separate task. If the caller's task is busy computing, the timeout could
-        // otherwise expire although the node answers.
-        let connector = self.connector.clone();
-        let address = Arc::clone(&self.address);
-        let connecting =
-            tokio::spawn(async move { timeout(CONNECT_MAX, connect(&connector, &address)).await });
-        match connecting.await {
-            Ok(Ok(Ok(sender))) => {
+        match connect(&self.dialer).await {
+            Ok(sender) => {
                 state.sender = Some(sender.clone());
                 state.number += 1;
                 state.last_failure = None;
                 Ok((sender, state.number))
             }
-            failed => {
-                let why = match failed {
-                    Ok(Ok(Err(error))) => error.to_string(),
-                    Err(ended) => ended.to_string(),
-                    _ => format!("no connection within {CONNECT_MAX:?}"),
-                };
+            Err(error) => {
+                let why = error.to_string();
                 state.last_failure = Some((Instant::now(), why.as_str().into()));
                 Err(ConnectionError(why))
             }
@@ -160,10 +141,9 @@ impl Connection {
 }
 
 async fn connect(
-    connector: &Connector,
-    address: &str,
+    dialer: &Dialer,
 ) -> Result<SendRequest<TrackedBody>, Box<dyn std::error::Error + Send + Sync>> {
-    let stream = connector.connect(address).await?;
+    let stream = dialer.connect().await?;
     let (sender, connection) = http2::Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
         .initial_stream_window_size(STREAM_WINDOW)

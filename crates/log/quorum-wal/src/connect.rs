@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
-use holdfast_tls::Connector;
+use holdfast_tls::{Connector, Dialer};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tonic::transport::{Channel, Endpoint, Error};
@@ -50,25 +50,31 @@ pub trait Connect: Send + Sync + fmt::Debug {
 pub struct TcpConnect {
     connector: Connector,
     shared: Arc<Mutex<BTreeMap<(String, TrafficClass), Channel>>>,
+    /// One dialer for all channels to an address, so that a new channel continues the attempt of a dropped one.
+    dialers: Arc<Mutex<BTreeMap<String, Arc<Dialer>>>>,
 }
 
 impl TcpConnect {
     /// Opens connections with this connector.
     #[must_use]
     pub fn new(connector: Connector) -> Self {
-        let shared = Arc::default();
-        Self { connector, shared }
+        Self {
+            connector,
+            ..Self::default()
+        }
     }
 }
 
 impl Connect for TcpConnect {
     fn channel(&self, address: &str) -> Result<Channel, Error> {
-        let connector = self.connector.clone();
-        let node: Arc<str> = address.into();
+        let mut dialers = self.dialers.lock();
+        let dialer = dialers.entry(address.to_owned());
+        let dialer =
+            dialer.or_insert_with(|| Arc::new(Dialer::new(self.connector.clone(), address.into())));
+        let dialer = Arc::clone(dialer);
         let connect = tower::service_fn(move |_| {
-            let connector = connector.clone();
-            let node = Arc::clone(&node);
-            async move { connector.connect(&node).await.map(TokioIo::new) }
+            let dialer = Arc::clone(&dialer);
+            async move { dialer.connect().await.map(TokioIo::new) }
         });
         Ok(endpoint(address)?.connect_with_connector_lazy(connect))
     }
@@ -91,7 +97,6 @@ impl Connect for TcpConnect {
 /// The address is invalid.
 pub fn endpoint(address: &str) -> Result<Endpoint, Error> {
     Ok(Endpoint::from_shared(format!("http://{address}"))?
-        .connect_timeout(Duration::from_secs(1))
         .tcp_nodelay(true)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)

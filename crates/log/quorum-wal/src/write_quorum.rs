@@ -39,7 +39,7 @@ const POLL_EVERY: Duration = Duration::from_secs(1);
 /// The longest time between two checks whether a failing log-node is replaced. Each check reads the
 /// metadata store, and a log-node may be down for days.
 const RECHECK_MAX: Duration = Duration::from_secs(15);
-/// Timeout for the answer of a log-node.
+/// Timeout for an answer of the metadata store.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// A log-node counts as available for this long after its last answer, because a busy machine
 /// sometimes sends one late.
@@ -290,8 +290,7 @@ async fn follow_node(
     loop {
         let address = nodes.borrow_and_update().address(&name).map(str::to_owned);
         if let Some(address) = address
-            && let Ok(Some(mut statuses)) =
-                timeout(ANSWER_TIMEOUT, statuses(&connect, &address)).await
+            && let Ok(Some(mut statuses)) = timeout(SILENCE_MAX, statuses(&connect, &address)).await
         {
             while let Ok(Some(Ok(status))) = timeout(SILENCE_MAX, statuses.next()).await
                 && let Some(state) = disk_state(&name, &status)

@@ -33,7 +33,7 @@ mod simulation;
 pub use calls::setup::disable_address_randomization;
 pub use disk::{Disk, create_durably, used_bytes};
 pub use machine::Machine;
-pub use network::{Link, reset_connections, set_blocked, set_link};
+pub use network::{Link, connection_attempts, reset_connections, set_blocked, set_link};
 pub use process::Process;
 pub use scheduler::unsimulated;
 pub use simulation::{echo_output, now, panics, record, run, trace_hash};

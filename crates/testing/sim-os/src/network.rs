@@ -62,8 +62,17 @@ pub fn reset_connections(a: Machine, b: Machine) {
     });
 }
 
+/// How many connections one machine has tried to open to another.
+pub fn connection_attempts(from: Machine, to: Machine) -> u64 {
+    kernel::with(|kernel| {
+        let attempts = &kernel.network.attempts;
+        attempts.get(&(from, to)).copied().unwrap_or(0)
+    })
+}
+
 #[derive(Default)]
 pub(crate) struct Network {
+    attempts: BTreeMap<(Machine, Machine), u64>,
     links: BTreeMap<(Machine, Machine), Link>,
     /// The rules of [`set_blocked`].
     blocked: BTreeSet<(Machine, Machine, u16)>,
@@ -209,6 +218,8 @@ impl Kernel {
     /// Begins a connection. Its far end is created at once, as the target of its packets.
     pub(crate) fn connect(&mut self, fd: Fd, address: SocketAddrV4) -> SysResult<()> {
         let machine = self.machine_at(*address.ip()).ok_or(libc::ENETUNREACH)?;
+        let link = (self.machine(), machine);
+        *self.network.attempts.entry(link).or_default() += 1;
         let source = if address.ip().is_loopback() {
             Ipv4Addr::LOCALHOST
         } else {

@@ -2,7 +2,7 @@
 
 mod access;
 mod collections;
-mod faults;
+pub(crate) mod faults;
 mod jobs;
 mod loading;
 mod namespaces;

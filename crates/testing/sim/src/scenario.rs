@@ -17,6 +17,7 @@ mod drills;
 mod drops;
 mod found;
 mod growth;
+mod slow_links;
 mod timers;
 
 use crate::{Body, Layout, disasters};
@@ -39,6 +40,7 @@ impl Scenario {
         [
             drills::SCENARIOS,
             timers::SCENARIOS,
+            slow_links::SCENARIOS,
             found::SCENARIOS,
             growth::SCENARIOS,
             drops::SCENARIOS,

@@ -174,8 +174,19 @@ impl World {
         those: &[Machine],
         during: impl Future<Output = T>,
     ) -> T {
-        let back = self.delay(those, these, Duration::MAX, during);
-        self.delay(these, those, Duration::MAX, back).await
+        self.slow_down(these, those, Duration::MAX, during).await
+    }
+
+    /// Delays both directions of all links between two groups of machines while `during` runs.
+    pub async fn slow_down<T>(
+        &self,
+        these: &[Machine],
+        those: &[Machine],
+        delay: Duration,
+        during: impl Future<Output = T>,
+    ) -> T {
+        let back = self.delay(those, these, delay, during);
+        self.delay(these, those, delay, back).await
     }
 
     /// Delays one direction while `during` runs. `Duration::MAX` cuts it.

@@ -156,8 +156,35 @@ async fn cut_some_links(cx: Context) -> Done {
     delay_some_links(&cx, Duration::MAX).await
 }
 
+/// Delays some links of a node: in one direction, or in both with broken connections.
 async fn slow_links(cx: Context) -> Done {
-    delay_some_links(&cx, Duration::from_millis(cx.range(10..500))).await
+    let delay = Duration::from_millis(cx.range(10..501));
+    if cx.chance(0.4) {
+        return delay_some_links(&cx, delay).await;
+    }
+    cx.note(format_args!(
+        "with a round trip of {:?} and resets",
+        2 * delay
+    ));
+    let node = [victim(&cx)?.machine];
+    let others = some_machines(&cx, 0.8);
+    let resets = async {
+        for _ in 0..cx.range(1..4) {
+            reset_all(&node, &others);
+            a_while(&cx).await;
+        }
+    };
+    cx.slow_down(&node, &others, delay, resets).await;
+    Ok(())
+}
+
+/// Breaks all connections between two groups of machines.
+pub(crate) fn reset_all(these: &[Machine], those: &[Machine]) {
+    for this in these {
+        for that in those.iter().filter(|it| *it != this) {
+            holdfast_sim_os::reset_connections(*this, *that);
+        }
+    }
 }
 
 async fn delay_some_links(cx: &Context, delay: Duration) -> Done {
@@ -199,9 +226,7 @@ async fn reset_connections(cx: Context) -> Done {
     let resets = async {
         for _ in 0..cx.range(1..10) {
             cx.sleep(0..600).await;
-            for other in &others {
-                holdfast_sim_os::reset_connections(machine, *other);
-            }
+            reset_all(&[machine], &others);
         }
     };
     cx.delay(&others, &[machine], Duration::from_millis(40), resets)

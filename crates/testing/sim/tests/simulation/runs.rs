@@ -68,6 +68,7 @@ const FIRST_TIER: &[&str] = &[
     "scenario::start_empty_successor",
     "scenario::late_records_of_a_lost_history_stay_lost",
     "scenario::recover_by_verdict",
+    "scenario::service_returns_over_slow_links_to_etcd",
     "scenario::the_verdict_sees_each_way_to_lose_a_backup",
     "scenario::a_repeated_truncate_spares_later_rows",
     "scenario::writes_resume_within_a_second_after_an_owner_is_killed",
