@@ -224,8 +224,8 @@ def test_ordered_searches_sort_their_nearest_rows(client, table):
         items, order = random_order(rng, rng.sample([*TYPES, "age"], 2))
         limit, offset = rng.choice([5, 60]), rng.choice([0, 4])
         [hits] = search(client, table, order_by_fields=",".join(items), limit=limit, offset=offset)
-        nearest = f"select * from t order by place limit {limit + offset}"
-        sql = f"select id from ({nearest}) order by {', '.join(order)}, place limit {limit} offset {offset}"
+        nearest = f"select * from t order by place limit {limit} offset {offset}"
+        sql = f"select id from ({nearest}) order by {', '.join(order)}, place"
         assert ids(hits) == flat(table.sql(sql)), sql
     [hits] = search(client, table, order_by_fields='j["k"]', limit=80, output_fields=["j"])
     values = [value for value, _ in itertools.groupby(hit["entity"]["j"].get("k") for hit in hits)]
@@ -235,7 +235,18 @@ def test_ordered_searches_sort_their_nearest_rows(client, table):
 def test_groups_are_sorted_by_their_best_hit(client, table):
     full = {"group_by_field": "n", "group_size": 3, "strict_group_size": True}
     [hits] = search(client, table, order_by_fields="id:desc", limit=4, offset=1, **full)
-    assert ids(hits) == flat(sorted(table.groups(lambda row: row["n"], 5, 3), reverse=True)[1:])
+    assert ids(hits) == flat(sorted(table.groups(lambda row: row["n"], 5, 3)[1:], reverse=True))
+
+
+def test_equal_json_numbers_form_one_group_and_have_one_remainder(client, name):
+    client.create_collection(name, 2, metric_type="L2", consistency_level="Strong")
+    docs = [7, 7.0, 8, 8.5, 9.0]
+    client.insert(name, [{"id": key, "vector": [key, 0], "doc": doc} for key, doc in enumerate(docs)])
+    for _ in ("growing", "sealed"):
+        assert ids(client.search(name, ORIGIN, limit=3, group_by_field="doc")[0]) == [0, 2, 3]
+        for odd in ("doc % 2 == 1", "(doc & 1) == 1"):
+            assert ids(client.query(name, odd, ["id"])) == [0, 1, 4]
+        client.flush(name)
 
 
 def as_int8(row):

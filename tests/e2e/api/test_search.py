@@ -187,6 +187,16 @@ def test_a_range_search_on_a_similarity(client, name):
         client.search(name, query, limit=20, search_params={"params": {"radius": 9, "range_filter": 5}})
 
 
+@pytest.mark.parametrize("kind", DENSE[:3])
+def test_a_range_that_ends_at_one_has_the_identical_unit_vector(client, name, kind):
+    make(client, name, kind, "IP", "FLAT")
+    vectors = np.random.default_rng(1).normal(size=(100, 16))
+    vectors = [kind.send(it) for it in (vectors / np.linalg.norm(vectors, axis=1, keepdims=True)).astype(kind.dtype)]
+    client.insert(name, [{"id": i, "v": vector, "n": 0} for i, vector in enumerate(vectors)])
+    found = client.search(name, vectors, limit=1, search_params={"params": {"radius": 0.95, "range_filter": 1.0}})
+    assert [ids(hits) for hits in found] == [[i] for i in range(100)]
+
+
 def test_grouping_gives_the_best_of_each_group(client, grid):
     hits = client.search(grid, [[500.2, 0]], limit=10, group_by_field="n", output_fields=["n"])[0]
     assert len(hits) == 10

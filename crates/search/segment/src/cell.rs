@@ -6,7 +6,7 @@ use arrow_array::{
     Array, BooleanArray, Float32Array, Float64Array, Int8Array, Int16Array, Int32Array, Int64Array,
     StringArray,
 };
-use holdfast_expr::predicate::compare_int_float;
+use holdfast_expr::predicate::{compare_int_float, exact_int};
 use holdfast_types::Pk;
 use serde_json::Value as Json;
 
@@ -78,13 +78,7 @@ impl Cell {
 
     /// A JSON number, as an integer if one is equal to it.
     pub(crate) fn of_json_float(float: f64) -> Self {
-        let int = float as i64;
-        // Floats beyond the range are converted to `i64::MAX`, which no float is equal to.
-        if int as f64 - float == 0.0 && int != i64::MAX {
-            Self::Int(int)
-        } else {
-            Self::Float(float)
-        }
+        exact_int(float).map_or(Self::Float(float), Self::Int)
     }
 
     /// The key of the group of the rows that have this value.

@@ -10,7 +10,8 @@ use holdfast_types::{DataType, FieldId};
 use serde_json::Value as Json;
 
 use crate::{
-    GroupBy, GroupValue, SegmentError, error::all, fields::downcast, filter::json::path_reader,
+    Cell, GroupBy, GroupValue, SegmentError, error::all, fields::downcast,
+    filter::json::path_reader,
 };
 
 /// The type that JSON values must have when hits are grouped by them.
@@ -132,8 +133,8 @@ pub(crate) fn scalar_groups(column: &ArrayRef) -> Result<Vec<GroupValue>, Segmen
         Arrow::Int16 => groups!(Int16Array, |v| GroupValue::Int(v.into())),
         Arrow::Int32 => groups!(Int32Array, |v| GroupValue::Int(v.into())),
         Arrow::Int64 => groups!(Int64Array, GroupValue::Int),
-        Arrow::Float32 => groups!(Float32Array, |v| json_group(Some(f64::from(v).into()))),
-        Arrow::Float64 => groups!(Float64Array, |v| json_group(Some(v.into()))),
+        Arrow::Float32 => groups!(Float32Array, |v| Cell::Float(v.into()).into_group()),
+        Arrow::Float64 => groups!(Float64Array, |v| Cell::Float(v).into_group()),
         Arrow::Utf8 => groups!(StringArray, |v| GroupValue::Str(v.into())),
         other => {
             return Err(SegmentError::Invalid(format!(
@@ -143,16 +144,11 @@ pub(crate) fn scalar_groups(column: &ArrayRef) -> Result<Vec<GroupValue>, Segmen
     })
 }
 
+/// The group of a JSON value. It is the one that a query forms, but a boolean keeps its type for [`GroupCast`].
 fn json_group(value: Option<Json>) -> GroupValue {
     match value {
-        None | Some(Json::Null) => GroupValue::Null,
-        Some(Json::Bool(b)) => GroupValue::Bool(b),
-        Some(Json::String(s)) => GroupValue::Str(s.into()),
-        Some(Json::Number(n)) => match n.as_i64() {
-            Some(i) => GroupValue::Int(i),
-            None => GroupValue::Json(n.to_string().into()),
-        },
-        Some(other) => GroupValue::Json(other.to_string().into()),
+        Some(Json::Bool(truth)) => GroupValue::Bool(truth),
+        other => Cell::of_json(other).into_group(),
     }
 }
 

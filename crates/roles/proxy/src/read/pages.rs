@@ -24,10 +24,8 @@ const FEW_HITS: usize = 256;
 /// Whether a search asks for a page after the first, and its effort depends on its number of hits.
 pub(super) fn is_later_page(search: &Search) -> bool {
     let plan = &search.plan;
-    let is_by_distance = plan.group_by.is_none()
-        && plan.order_by.is_none()
-        && search.boosts.is_none()
-        && search.rescoring.is_none();
+    let is_by_distance =
+        plan.group_by.is_none() && search.boosts.is_none() && search.rescoring.is_none();
     let has_target = plan.params.recall.is_some() && !plan.params.exact && plan.params.ef.is_none();
     plan.offset > 0 && plan.offset.is_multiple_of(plan.limit) && is_by_distance && has_target
 }

@@ -92,7 +92,7 @@ impl SearchPlan {
                 "offset: Setting an offset is not permitted when using a search iterator v2",
             ));
         }
-        let within = within(metric, params, iterator.as_ref())?;
+        let within = within(&field, metric, params, iterator.as_ref())?;
         let ignore_growing = params.boolean("ignore_growing")?.unwrap_or(false);
         // Clients pass the same parameters to searches by vectors, which have no analyzer.
         let analyzer = params
@@ -338,6 +338,7 @@ fn search_params(
 /// The distances that are searched: within the range of a range search, and beyond the last page of
 /// an iterator.
 fn within(
+    field: &FieldSchema,
     metric: Metric,
     params: &Params,
     iterator: Option<&IteratorState>,
@@ -371,7 +372,12 @@ fn within(
         }
         _ => {}
     }
-    if let Some(range_filter) = range_filter {
+    if let Some(mut range_filter) = range_filter {
+        // The first kind of iterator pages by `range_filter`, and a wider range would repeat hits.
+        let is_page_bound = iterator.is_none() && params.boolean("iterator")? == Some(true);
+        if metric == Metric::Ip && range_filter.total_cmp(&1.0).is_eq() && !is_page_bound {
+            range_filter += field.data_type.vector().map_or(0.0, unit_length_error);
+        }
         within.from = Bound::Included(metric.score(range_filter));
     }
     if let Some(radius) = radius {
@@ -388,6 +394,16 @@ fn within(
         }
     }
     Ok(within)
+}
+
+/// How far rounding can lift the inner product of a unit vector with itself above 1.
+fn unit_length_error(vector: VectorType) -> f32 {
+    match vector {
+        VectorType::Float | VectorType::Sparse => 1e-5,
+        VectorType::Float16 => 1e-3,
+        VectorType::BFloat16 => 8e-3,
+        VectorType::Int8 | VectorType::Binary => 0.0,
+    }
 }
 
 fn iterator(params: &Params, is_iterator: bool) -> Result<Option<IteratorState>, Failure> {

@@ -358,7 +358,7 @@ async fn run(
     }
     let prefetching = view.prefetching(proxy, search, output);
     let view = prefetching.as_ref().unwrap_or(view);
-    let mut found = if pages::is_later_page(search) {
+    let found = if pages::is_later_page(search) {
         Box::pin(pages::hits(proxy, view, search)).await?
     } else if let Some(key) = IteratorKey::of(view, search) {
         Box::pin(read_ahead::hits(proxy, view, search, key)).await?
@@ -373,9 +373,6 @@ async fn run(
     if let Some(aggregation) = &search.aggregation {
         let results = buckets::answer(aggregation, proxy, view, found, (&search.plan, output));
         return Ok((Box::pin(results).await?.with_recalls(recalls), view.ts));
-    }
-    if let Some(order) = &search.plan.order_by {
-        found = Box::pin(order_by::sort(proxy, view, order, found)).await?;
     }
     if let Some(rerank) = &search.rerank {
         let metric = search.plan.metric;
@@ -401,13 +398,17 @@ async fn run(
         highlight(proxy, view, search, &found, &mut results).await?;
         return Ok((results.with_recalls(recalls), view.ts));
     }
-    let found: HitLists = match search.plan.iterator {
+    let mut found: HitLists = match search.plan.iterator {
         Some(_) => Box::pin(keep_ties_together(proxy, view, search, found)).await?,
         None => found
             .into_iter()
             .map(|list| page(list, &search.plan))
             .collect(),
     };
+    // Only the page is sorted. Sorting the skipped rows too would move rows between pages.
+    if let Some(order) = &search.plan.order_by {
+        found = Box::pin(order_by::sort(proxy, view, order, found)).await?;
+    }
     let shown = search.highlighter.is_some().then(|| found.clone());
     let mut results = answer(proxy, view, found, output, &search.plan).await?;
     if let Some(found) = shown {

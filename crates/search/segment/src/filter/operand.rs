@@ -7,7 +7,10 @@ use arrow_array::{
     Int64Array, ListArray, StringArray,
 };
 use arrow_schema::DataType as Arrow;
-use holdfast_expr::{ArithOp, FieldAccess, Operand, PathStep, predicate::compare_int_float};
+use holdfast_expr::{
+    ArithOp, FieldAccess, Operand, PathStep,
+    predicate::{compare_int_float, exact_int},
+};
 use holdfast_types::{Category, DataType, Value};
 use serde_json::Value as Json;
 
@@ -75,7 +78,17 @@ impl<'a> Scalar<'a> {
     pub(super) fn arith(op: ArithOp, left: Self, right: Self) -> Option<Self> {
         match (left, right) {
             (Self::Int(a), Self::Int(b)) => op.integers(a, b).map(Self::Int),
+            _ if op.needs_integers() => op.integers(left.int()?, right.int()?).map(Self::Int),
             _ => op.floats(left.float()?, right.float()?).map(Self::Float),
+        }
+    }
+
+    /// The integer that is equal to this value. The JSON numbers `11` and `11.0` are the same.
+    fn int(self) -> Option<i64> {
+        match self {
+            Self::Int(i) => Some(i),
+            Self::Float(x) => exact_int(x),
+            Self::Bool(_) | Self::Str(_) | Self::Other => None,
         }
     }
 

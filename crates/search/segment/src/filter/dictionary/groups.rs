@@ -5,7 +5,7 @@ use holdfast_expr::FieldAccess;
 use holdfast_index::{BitSet, Cancel, Cancelled};
 use holdfast_types::CollectionSchema;
 
-use super::{Dictionaries, Entry, Kind, Lookup, Source, plan};
+use super::{Dictionaries, Kind, Lookup, Source, plan};
 use crate::{GroupBy, GroupValue, SearchSpec, filter::operand::Scalar, vectors::VectorColumn};
 
 /// The cost of finding one of the nearest rows and reading its group, in the unit of [`crate::filter::cost`].
@@ -87,9 +87,6 @@ impl Dictionaries {
             // Different lists, objects and very large numbers can have the same code.
             GroupValue::Json(_) | GroupValue::Tuple(_) => return None,
         };
-        // 1.0 is equal to 1 in a filter, but is another group.
-        let is_member = |code: &usize| !matches!(values.entries[*code], Entry::Float { .. });
-        let codes = equal.filter(is_member).collect();
-        Some(Lookup::Values(dictionary, codes))
+        Some(Lookup::Values(dictionary, equal.collect()))
     }
 }
