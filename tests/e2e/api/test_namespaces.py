@@ -4,7 +4,7 @@ import pytest
 from backups import moment
 from expect import COLLECTION_NOT_LOADED, PARAMETER, PARTITION_NOT_FOUND, refused
 from idempotency import key
-from pymilvus import AnnSearchRequest, DataType, MilvusClient, RRFRanker
+from pymilvus import AnnSearchRequest, DataType, MilvusClient, MilvusException, RRFRanker
 from pymilvus.grpc_gen import milvus_pb2
 from rest_client import rest as rest
 
@@ -163,6 +163,15 @@ def test_the_calls_for_partitions_act_on_namespaces(client, tenants, rest):
     assert client.search(tenants, [VECTOR], namespace="a") == [[]]
     assert values(client, before, "a") == {1: 10, 2: 10}
     assert sorted(rest("namespaces/list", collectionName=before)["namespaces"]) == ["a", "b"]
+
+
+def test_a_property_gives_namespaces_and_rest_takes_either_key(client, name, rest):
+    client.create_collection(name, 2, properties={"namespace.enabled": "true"}, consistency_level="Strong")
+    rest("entities/insert", collectionName=name, namespaceName="a", data=[{"id": 1, "vector": VECTOR}])
+    assert rest("namespaces/has", collectionName=name, namespace="a") == {"has": True}
+    assert "namespace.enabled" not in client.describe_collection(name)["properties"]
+    with pytest.raises(MilvusException, match="a collection that exists"):
+        client.alter_collection_properties(name, {"namespace.enabled": "true"})
 
 
 def test_rest_has_every_call(name, rest):

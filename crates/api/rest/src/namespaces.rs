@@ -17,6 +17,7 @@ pub(crate) struct Namespace {
     #[serde(default)]
     db_name: String,
     collection_name: String,
+    #[serde(alias = "namespace")]
     namespace_name: String,
 }
 

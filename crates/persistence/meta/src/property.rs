@@ -6,6 +6,10 @@
 use std::{ops::Range, time::Duration};
 
 pub use holdfast_types::namespace::NAMESPACE_SHARDING;
+
+/// With `true`, a new collection has namespaces. It stands for the schema's `enable_namespace`, which some clients
+/// can't send, and is not stored.
+pub const NAMESPACE_ENABLED: &str = "namespace.enabled";
 use holdfast_types::{
     DataType, FieldSchema, Timestamp, TtlCutoff, Zone,
     limits::{MAX_LARGE_TOP_K, MAX_TOP_K},

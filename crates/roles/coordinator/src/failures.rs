@@ -71,6 +71,11 @@ impl<K: Copy + Eq + Hash> Failures<K> {
         record.needs_action.then_some(&*record.message)
     }
 
+    /// The message of the key's last failure, whether or not it needs an operator.
+    pub(crate) fn last_message(&self, key: K) -> Option<&str> {
+        self.by_key.get(&key).map(|record| &*record.message)
+    }
+
     /// Time until the first key may be retried.
     pub(crate) fn next_retry(&self, now: Duration) -> Option<Duration> {
         let times = self.by_key.values().filter_map(|f| f.retry_at);
@@ -104,6 +109,7 @@ mod tests {
             assert!(!failures.must_wait(7, now));
         }
         assert_eq!(failures.reportable(7), None);
+        assert_eq!(failures.last_message(7), Some("store out of reach"));
         failures.note_success(7);
         assert_eq!(failures.next_retry(now), None);
     }

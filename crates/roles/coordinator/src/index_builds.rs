@@ -151,9 +151,9 @@ impl CoordinatorService {
                     self.index_work.looked_at(meta.id, &manifests);
                     let mut jobs =
                         index_jobs::missing(&meta, &manifests, self.options.index_rows_min);
-                    let missing_count = jobs.len();
-                    let graphs = self.choose_kinds(&meta, &manifests, &mut jobs).await;
-                    self.set_backlog(meta.id, &manifests, &jobs[..missing_count], &graphs);
+                    let rebuilds = self.choose_kinds(&meta, &manifests, &mut jobs).await;
+                    self.set_backlog(meta.id, &manifests, &jobs, &rebuilds.graphs);
+                    jobs.extend(rebuilds.due);
                     if !jobs.is_empty() {
                         let segments = manifests.iter().flat_map(|m| &m.segments);
                         let segments: HashMap<_, _> = segments.map(|s| (s.id, s)).collect();
@@ -308,12 +308,15 @@ impl CoordinatorService {
         let progress = |index: &IndexMeta| {
             let mut progress =
                 index_jobs::progress(&meta.schema, index, &manifests, &fresh, until, rows_min);
-            progress.failure = manifests
+            let mut builds = manifests
                 .iter()
                 .flat_map(|m| &m.segments)
                 .filter(|s| !index_jobs::has_index(SegmentIndex::Defined(index), s))
-                .find_map(|s| failures.reportable((s.id, index.id)))
-                .map(str::to_owned);
+                .map(|s| (s.id, index.id));
+            let failure = builds.clone().find_map(|key| failures.reportable(key));
+            progress.failure = failure.map(str::to_owned);
+            let last_error = builds.find_map(|key| failures.last_message(key));
+            progress.last_error = last_error.map(str::to_owned);
             if let Some(served_by) = &mut progress.served_by
                 && index.is_automatic()
                 && let Some(reason) = self.auto_index.lock().reason(meta.id)

@@ -128,6 +128,7 @@ pub(crate) fn progress(
         total_rows: fresh_rows,
         pending_rows: 0,
         failure: None,
+        last_error: None,
         served_by: served_by(index, manifests),
     };
     let counted = manifests

@@ -149,7 +149,7 @@ pub(crate) fn check_has_namespaces(meta: &CollectionMeta) -> Result<(), Failure>
         return Ok(());
     }
     Err(Failure::invalid(format!(
-        "collection {} has no namespaces: name none, or create a collection with enable_namespace",
+        "collection {} has no namespaces: name none, or create a collection with enable_namespace or the property namespace.enabled",
         meta.name
     )))
 }

@@ -112,7 +112,8 @@ fn file_bytes(segment: &SegmentEntry, role: FileRole) -> u64 {
 /// retried.
 pub(crate) fn failure(over: OverBudget) -> Failure {
     if over.bytes <= over.limit {
-        return Failure::new(Code::Unavailable, over.to_string());
+        let message = format!("{over}: if that lasts, raise memory_budget of the worker");
+        return Failure::new(Code::Unavailable, message);
     }
     let mib = |bytes: u64| bytes.div_ceil(1 << 20);
     Failure::new(

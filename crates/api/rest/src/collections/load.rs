@@ -101,6 +101,7 @@ pub(crate) struct Prewarm {
     db_name: String,
     collection_name: String,
     /// The only namespace whose rows are fetched.
+    #[serde(alias = "namespaceName")]
     namespace: Option<String>,
     /// The fields to fetch. Without any, all are fetched.
     #[serde(default)]

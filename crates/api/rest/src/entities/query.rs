@@ -37,6 +37,7 @@ pub(crate) struct Query {
     collection_name: String,
     /// The tenant, in a collection with namespaces.
     #[serde(default)]
+    #[serde(alias = "namespaceName")]
     namespace: Option<String>,
     #[serde(default)]
     partition_names: Vec<String>,
@@ -114,6 +115,7 @@ pub(crate) struct Get {
     collection_name: String,
     /// The tenant, in a collection with namespaces.
     #[serde(default)]
+    #[serde(alias = "namespaceName")]
     namespace: Option<String>,
     #[serde(default)]
     partition_names: Vec<String>,

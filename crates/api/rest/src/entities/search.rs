@@ -74,6 +74,7 @@ pub(crate) struct Search {
     collection_name: String,
     /// The tenant, in a collection with namespaces.
     #[serde(default)]
+    #[serde(alias = "namespaceName")]
     namespace: Option<String>,
     #[serde(default)]
     partition_names: Vec<String>,
@@ -247,6 +248,7 @@ pub(crate) struct HybridSearch {
     collection_name: String,
     /// The tenant, in a collection with namespaces.
     #[serde(default)]
+    #[serde(alias = "namespaceName")]
     namespace: Option<String>,
     #[serde(default)]
     partition_names: Vec<String>,

@@ -34,6 +34,7 @@ pub(crate) struct Rows {
     collection_name: String,
     /// The tenant, in a collection with namespaces.
     #[serde(default)]
+    #[serde(alias = "namespaceName")]
     namespace: Option<String>,
     #[serde(default)]
     partition_name: String,
@@ -270,6 +271,7 @@ pub(crate) struct Delete {
     collection_name: String,
     /// The tenant, in a collection with namespaces.
     #[serde(default)]
+    #[serde(alias = "namespaceName")]
     namespace: Option<String>,
     #[serde(default)]
     partition_name: String,

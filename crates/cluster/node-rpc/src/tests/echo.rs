@@ -93,6 +93,7 @@ fn answers() -> Vec<Box<dyn Any>> {
         total_rows: 3,
         pending_rows: 1,
         failure: Some("no memory".to_owned()),
+        last_error: None,
         served_by: None,
     };
     vec![

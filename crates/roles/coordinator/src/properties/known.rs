@@ -124,6 +124,11 @@ const COLLECTION: &[(&str, Support)] = &[
     ("collection.searchRate.min.vps", Stored(ValueKind::Limit)),
     (namespaces::MODE, Stored(ValueKind::NamespaceMode)),
     (namespaces::SHARDING, SWITCH),
+    // Proxies take it out of a request that creates a collection.
+    (
+        namespaces::ENABLED,
+        Unsupported("namespaces for a collection that exists"),
+    ),
     ("rls.enabled", Unsupported(POLICIES)),
     ("rls.force", Unsupported(POLICIES)),
     (CIPHER_ENABLED, Unsupported(ENCRYPTION)),

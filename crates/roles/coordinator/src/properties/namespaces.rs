@@ -1,7 +1,9 @@
 //! The properties of a collection with namespaces. They are fixed when it is created.
 
 use holdfast_meta::CollectionMeta;
-pub(super) use holdfast_meta::property::NAMESPACE_SHARDING as SHARDING;
+pub(super) use holdfast_meta::property::{
+    NAMESPACE_ENABLED as ENABLED, NAMESPACE_SHARDING as SHARDING,
+};
 use holdfast_types::{CollectionSchema, Failure};
 
 /// How Milvus lays out namespaces. Holdfast has one layout for both modes.
@@ -32,7 +34,7 @@ pub(crate) fn check_schema(
         .find(|(key, value)| (key == MODE || key == SHARDING) && !is_off(value));
     match asked {
         Some((key, _)) if !schema.has_namespaces() => Err(Failure::invalid(format!(
-            "property {key}: the collection has no namespaces: create it with enable_namespace"
+            "property {key}: the collection has no namespaces: create it with enable_namespace, or with the property {ENABLED}"
         ))),
         _ => Ok(()),
     }

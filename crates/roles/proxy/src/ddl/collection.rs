@@ -6,7 +6,7 @@ use holdfast_meta::{
     CollectionMeta, NameOf, check_name, check_sought_name, collection_not_loaded,
     database_not_found,
     model::CONSISTENCY_MAX,
-    property::{DYNAMIC, TIMEZONE, WINDOW},
+    property::{DYNAMIC, NAMESPACE_ENABLED, TIMEZONE, WINDOW},
 };
 use holdfast_node_api::coordinator::{CollectionName, CreateCollection, LoadState};
 use holdfast_proto::{
@@ -42,6 +42,9 @@ pub(crate) async fn create(
 ) -> Result<Status, Failure> {
     let name = resolve::target(caller, &request.db_name, &request.collection_name)?;
     let mut sent = schema::decode(&request.schema)?;
+    let properties = Params::new("properties", &request.properties)?;
+    sent.enable_namespace |= properties.boolean(NAMESPACE_ENABLED)? == Some(true);
+    request.properties.retain(|it| it.key != NAMESPACE_ENABLED);
     let zone = settle_zone(proxy, &name, &mut request.properties)?;
     for field in &mut sent.fields {
         schema::read_default_in(field, &zone)?;

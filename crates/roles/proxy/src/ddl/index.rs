@@ -211,7 +211,11 @@ fn description(
         indexed_rows: count(progress.indexed_rows),
         total_rows: count(progress.total_rows),
         state: state_of(progress).into(),
-        index_state_fail_reason: progress.failure.clone().unwrap_or_default(),
+        index_state_fail_reason: match (&progress.failure, &progress.last_error) {
+            (Some(failure), _) => failure.clone(),
+            (None, Some(error)) => format!("the build is tried again after this error: {error}"),
+            (None, None) => String::new(),
+        },
         pending_index_rows: count(progress.pending_rows),
         min_index_version: 0,
         max_index_version: 0,

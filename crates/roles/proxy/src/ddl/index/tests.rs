@@ -35,6 +35,7 @@ fn progress(id: i64, indexed_rows: u64, pending_rows: u64) -> IndexProgress {
         total_rows,
         pending_rows,
         failure: None,
+        last_error: None,
         served_by: None,
     }
 }
@@ -120,6 +121,19 @@ fn parameters_are_shown_as_given_and_completed() {
     index.asked = Vec::new();
     index.kind = IndexKind::Inverted;
     assert_eq!(text(&index), ["index_type=INVERTED"]);
+}
+
+#[tokio::test]
+async fn a_build_that_is_tried_again_says_why() {
+    let (proxy, parts) = with_indexes(vec![index(1, 101, "v")]).await;
+    parts.script().indexes = vec![IndexProgress {
+        last_error: Some("no memory".to_owned()),
+        ..progress(1, 0, 12)
+    }];
+    let found = describe(&proxy, &fakes::caller(""), describing("", "", 0)).await;
+    let found = &found.unwrap().index_descriptions[0];
+    assert_eq!(found.state(), IndexState::InProgress);
+    assert!(found.index_state_fail_reason.ends_with("no memory"));
 }
 
 #[tokio::test]
