@@ -1,5 +1,6 @@
 //! Rows as JSON objects: in a list, one on each line, or as the features of GeoJSON.
 
+mod extended;
 mod features;
 mod lines;
 pub(crate) mod members;
@@ -33,7 +34,7 @@ use crate::{
     place,
     source::Source,
     stream::Stream,
-    text::Converted,
+    text::{Converted, Text},
 };
 
 /// Ends the message for an object at the top of a `.json` file that is not a row.
@@ -153,6 +154,15 @@ fn names_a_field(row: &str, schema: &CollectionSchema) -> bool {
         Ok(())
     });
     read.is_ok() && is_named
+}
+
+/// The text of a JSON file as the readers see it: decompressed, in UTF-8, and with `null` for `NaN`.
+///
+/// # Errors
+/// The file can't be read, or is no text.
+pub fn json_text(source: &Source) -> io::Result<impl io::Read + use<>> {
+    let text = BufReader::new(Text::open(source)?.reader);
+    Ok(Converted::new(text, nan_as_null()))
 }
 
 /// Writes `null` for each `NaN` outside of strings. Python writes missing values of a data frame

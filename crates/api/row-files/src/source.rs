@@ -14,6 +14,8 @@ use object_store::{
 };
 use tokio::runtime::Handle;
 
+use crate::JsonOptions;
+
 /// Maps column names to differently named fields. `None` excludes a column.
 pub type ColumnMap = HashMap<String, Option<String>>;
 
@@ -29,8 +31,7 @@ pub struct Source {
     /// Maximum decompressed size, if the file is compressed.
     unpacked_bytes_max: u64,
     columns: Option<Arc<ColumnMap>>,
-    /// See [`Self::with_literal_strings`].
-    pub(crate) literal_strings: Arc<[String]>,
+    pub(crate) json: Arc<JsonOptions>,
 }
 
 #[derive(Clone, Debug)]
@@ -64,7 +65,7 @@ impl Source {
             content: Content::File(Arc::new(file)),
             unpacked_bytes_max: u64::MAX,
             columns: None,
-            literal_strings: Arc::default(),
+            json: Arc::default(),
         })
     }
 
@@ -78,7 +79,7 @@ impl Source {
             content: Content::Memory(content),
             unpacked_bytes_max,
             columns: None,
-            literal_strings: Arc::default(),
+            json: Arc::default(),
         }
     }
 
@@ -92,13 +93,10 @@ impl Source {
         }
     }
 
-    /// Names the columns of a JSON file whose strings stay strings in a JSON field, even if they spell JSON.
+    /// The same file, with options that apply if it is JSON and has [its columns named](Self::with_columns).
     #[must_use]
-    pub fn with_literal_strings(self, literal_strings: Arc<[String]>) -> Self {
-        Self {
-            literal_strings,
-            ..self
-        }
+    pub fn with_json_options(self, json: Arc<JsonOptions>) -> Self {
+        Self { json, ..self }
     }
 
     pub(crate) fn columns(&self) -> Option<&ColumnMap> {
@@ -135,7 +133,7 @@ impl Source {
             },
             unpacked_bytes_max: u64::MAX,
             columns: None,
-            literal_strings: Arc::default(),
+            json: Arc::default(),
         })
     }
 

@@ -22,8 +22,24 @@ pub(crate) struct Text {
     pub(crate) memory_bytes: u64,
 }
 
+/// The bytes of a file, decompressed but in their own encoding.
+///
+/// # Errors
+/// The file can't be read.
+pub fn decompressed(source: &Source) -> io::Result<Box<dyn Read>> {
+    Text::in_own_encoding(source).map(|text| text.reader)
+}
+
 impl Text {
     pub(crate) fn open(source: &Source) -> io::Result<Self> {
+        let text = Self::in_own_encoding(source)?;
+        Ok(Self {
+            reader: as_utf8(text.reader)?,
+            ..text
+        })
+    }
+
+    fn in_own_encoding(source: &Source) -> io::Result<Self> {
         let chunks = Chunks {
             source: source.clone(),
             next: 0,
@@ -47,7 +63,7 @@ impl Text {
             _ => (file, 0),
         };
         Ok(Self {
-            reader: as_utf8(file)?,
+            reader: file,
             memory_bytes: CHUNK_BYTES + window,
         })
     }

@@ -7,6 +7,7 @@ use arrow_buffer::Buffer;
 use arrow_ipc::{
     MetadataVersion,
     reader::StreamDecoder,
+    root_as_message,
     writer::{IpcWriteOptions, StreamWriter},
 };
 use arrow_schema::ArrowError;
@@ -15,6 +16,8 @@ use bytes::Bytes;
 /// Buffers in a stream start at multiples of this. Eight is the minimum that Arrow allows. A
 /// request has few rows, and padding each buffer to 64 bytes would double the size of a small one.
 const ARROW_ALIGNMENT: usize = 8;
+/// The bytes with which each message of a stream begins.
+const CONTINUATION: [u8; 4] = [0xff; 4];
 
 /// Why bytes could not be decoded as a record batch.
 #[derive(Debug, thiserror::Error)]
@@ -53,7 +56,31 @@ pub fn from_bytes(bytes: Bytes) -> Result<RecordBatch, BatchError> {
         .unwrap_or(Err(BatchError::NotOneBatch("malformed Arrow stream")))
 }
 
+/// `None` unless all messages are uncompressed. A compressed buffer names its own size, which the decoder would allocate.
+fn check_uncompressed(mut stream: &[u8]) -> Option<()> {
+    while let Some(rest) = stream.strip_prefix(&CONTINUATION) {
+        let (length, rest) = rest.split_first_chunk()?;
+        let (metadata, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        if metadata.is_empty() {
+            return Some(());
+        }
+        let message = root_as_message(metadata).ok()?;
+        let of_dictionary = message
+            .header_as_dictionary_batch()
+            .and_then(|it| it.data());
+        let batch = message.header_as_record_batch().or(of_dictionary);
+        if batch.is_some_and(|it| it.compression().is_some()) {
+            return None;
+        }
+        stream = rest.get(usize::try_from(message.bodyLength()).ok()?..)?;
+    }
+    stream.is_empty().then_some(())
+}
+
 fn decode_stream(bytes: Bytes) -> Result<RecordBatch, BatchError> {
+    check_uncompressed(&bytes).ok_or(BatchError::NotOneBatch(
+        "malformed or compressed Arrow stream",
+    ))?;
     let mut decoder = StreamDecoder::new();
     let mut rest = Buffer::from(bytes);
     let mut found = None;

@@ -11,15 +11,17 @@ use anyhow::{Context, bail, ensure};
 use arrow_array::RecordBatchReader;
 use arrow_ipc::reader::{FileReader, StreamReader};
 use encoding_rs::{DecoderResult, Encoding};
-use holdfast_row_files::Form;
+use holdfast_row_files::{Form, Source, decompressed, json_text};
 use holdfast_types::limits::MAX_DIM;
 use parquet::arrow::ArrowWriter;
 use tempfile::NamedTempFile;
 
-use crate::{files::LocalFile, reshape};
+use crate::{files::LocalFile, hive::Constants, reshape};
 
 /// A Parquet copy ends a row group at this size, which bounds its memory.
 const ROW_GROUP_BYTES: usize = 64 << 20;
+/// The format of standard input is told from this many bytes.
+const SNIFFED_BYTES: u64 = 1_024;
 
 /// How local text files are changed before they are read.
 #[derive(Clone, Debug, Default)]
@@ -34,7 +36,8 @@ pub struct Conversions {
 
 /// Whether a file of this name can be imported, as it is or through a copy.
 pub(crate) fn is_readable(name: &str) -> bool {
-    Form::of(name).is_ok() || ["arrow", "npz", "fvecs", "bvecs"].contains(&&*extension(name))
+    Form::of(name).is_ok()
+        || ["arrow", "feather", "npz", "fvecs", "bvecs"].contains(&&*extension(name))
 }
 
 fn extension(name: &str) -> String {
@@ -56,7 +59,7 @@ impl Conversions {
             "--rows and --column are for JSON files"
         );
         match &*extension(&file.name) {
-            "arrow" => file = copy(&file, ".parquet", arrow_to_parquet)?,
+            "arrow" | "feather" => file = copy(&file, ".parquet", arrow_to_parquet)?,
             "fvecs" => {
                 file = copy(&file, "/vector.npy", |from, to| {
                     vectors_to_numpy(from, to, 4)
@@ -68,9 +71,6 @@ impl Conversions {
                 })?;
             }
             "npz" => return unpack(&file),
-            "gz" | "gzip" | "zst" | "zstd" if reshapes || self.encoding.is_some() => {
-                bail!("decompress it for --rows, --column or --encoding")
-            }
             _ => {}
         }
         if let Some(label) = self
@@ -79,11 +79,17 @@ impl Conversions {
             .filter(|_| is_json || form == Some(Form::Csv))
         {
             let encoding = Encoding::for_label_no_replacement(label.replace("latin-", "latin").as_bytes()).with_context(|| format!("--encoding: {label:?} is not a name such as latin1, windows-1250, shift_jis or gbk"))?;
-            file = copy(&file, "", |from, to| to_utf8(from, to, encoding))?;
+            file = copy(&file, "", |from, to| {
+                to_utf8(
+                    decompressed(&Source::file(&file.name, from)?)?,
+                    to,
+                    encoding,
+                )
+            })?;
         }
         if reshapes {
             file = copy(&file, "/rows.jsonl", |from, to| {
-                reshape::write_rows(from, to, self)
+                reshape::write_rows(json_text(&Source::file(&file.name, from)?)?, to, self)
             })?;
         }
         Ok(vec![file])
@@ -112,22 +118,56 @@ fn copy(
     })
 }
 
-fn to_utf8(from: File, to: &mut Output<'_>, encoding: &'static Encoding) -> anyhow::Result<()> {
+/// Saves standard input, because an import reads its files several times. The first bytes tell the format.
+pub(crate) fn save_standard_input() -> anyhow::Result<LocalFile> {
+    let mut temporary =
+        NamedTempFile::new().context("cannot create a temporary file: set TMPDIR")?;
+    io::copy(&mut io::stdin().lock(), &mut temporary).context("cannot save standard input")?;
+    let source = Source::file("stdin", temporary.reopen()?)?;
+    let mut start = Vec::new();
+    decompressed(&source)?
+        .take(SNIFFED_BYTES)
+        .read_to_end(&mut start)?;
+    // Byte order marks and the zeros of UTF-16 come before the first character.
+    let first = start.iter().find(|byte| byte.is_ascii_graphic());
+    let name = match (&start[..], first) {
+        ([b'P', b'A', b'R', b'1', ..], _) => "stdin.parquet",
+        ([b'A', b'R', b'R', b'O', b'W', b'1', ..] | [0xff, 0xff, 0xff, 0xff, ..], _) => {
+            "stdin.arrow"
+        }
+        ([0x93, b'N', b'U', b'M', b'P', b'Y', ..], _) => "stdin/vector.npy",
+        (_, Some(b'[' | b'{')) => "stdin.json",
+        _ => "stdin.csv",
+    };
+    Ok(LocalFile {
+        name: name.to_owned(),
+        path: temporary.path().to_owned(),
+        constants: Constants::new(),
+        _copy: Some(Arc::new(temporary.into_temp_path())),
+    })
+}
+
+fn to_utf8(
+    from: impl Read,
+    to: &mut Output<'_>,
+    encoding: &'static Encoding,
+) -> anyhow::Result<()> {
     let mut from = BufReader::new(from);
     let mut decoder = encoding.new_decoder();
     let mut text = vec![0; 32 << 10];
+    let mut position = 0;
     loop {
         let bytes = from.fill_buf()?;
         let is_last = bytes.is_empty();
         let (result, read, written) =
             decoder.decode_to_utf8_without_replacement(bytes, &mut text, is_last);
         from.consume(read);
+        position += read;
         to.write_all(&text[..written])?;
         match result {
             DecoderResult::Malformed(..) => bail!(
-                "it is not {} near byte {}: correct --encoding",
-                encoding.name(),
-                from.stream_position()?
+                "it is not {} near byte {position}: correct --encoding",
+                encoding.name()
             ),
             DecoderResult::InputEmpty if is_last => return Ok(()),
             DecoderResult::InputEmpty | DecoderResult::OutputFull => {}
@@ -137,6 +177,10 @@ fn to_utf8(from: File, to: &mut Output<'_>, encoding: &'static Encoding) -> anyh
 
 fn arrow_to_parquet(from: File, to: &mut Output<'_>) -> anyhow::Result<()> {
     let mut from = BufReader::new(from);
+    ensure!(
+        !from.fill_buf()?.starts_with(b"FEA1"),
+        "it has version 1 of Feather: save it with version=2, or as Parquet"
+    );
     let batches: Box<dyn RecordBatchReader> = if from.fill_buf()?.starts_with(b"ARROW1") {
         Box::new(FileReader::try_new(from, None)?)
     } else {

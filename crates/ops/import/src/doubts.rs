@@ -131,9 +131,14 @@ pub(crate) fn check(
                 with_type("varchar")
             ),
             Some(path) => bail!(
-                "column {name:?} has vectors inside. Take them out of a JSON file with {}, or leave them there with {}",
+                "column {name:?} has vectors inside. Take them out of a JSON file with {}, or leave them there with {}{}",
                 option("--column", &format!("embedding={name}{path}")),
-                with_type("json")
+                with_type("json"),
+                if files.are_documents() {
+                    ". If each file has many rows, name them with --rows"
+                } else {
+                    ""
+                }
             ),
             None => {}
         }

@@ -10,7 +10,8 @@ use std::{
 
 use anyhow::{Context, ensure};
 use holdfast_row_files::{
-    ColumnMap, CsvOptions, Form, Memory, Piece, Selection, Source, groups, name_of, read,
+    ColumnMap, CsvOptions, Form, JsonOptions, Memory, Piece, Selection, Source, groups, name_of,
+    read,
 };
 use holdfast_runtime::MemoryBudget;
 use holdfast_types::{CollectionSchema, Failure};
@@ -24,6 +25,9 @@ use crate::{
 
 /// What Hugging Face's `save_to_disk` writes beside its Arrow files.
 const DATASET_NOTES: [&str; 3] = ["dataset_dict.json", "dataset_info.json", "state.json"];
+
+/// The path that stands for standard input.
+pub const STANDARD_INPUT: &str = "-";
 
 /// A file to import.
 #[derive(Clone, Debug)]
@@ -77,6 +81,11 @@ pub fn find(
     let mut notes = Vec::new();
     let mut seen = HashSet::new();
     for path in paths {
+        if path == Path::new(STANDARD_INPUT) {
+            let converted = conversions.apply(convert::save_standard_input()?);
+            inputs.extend(converted.context("standard input")?);
+            continue;
+        }
         let mut files = Vec::new();
         walk(path, &mut seen, &mut files)?;
         if path.is_dir() {
@@ -123,8 +132,17 @@ pub fn find(
             );
         }
     }
+    ensure!(
+        conversions.encoding.is_none() || inputs.iter().any(|it| is_text(&it.name)),
+        "--encoding is for CSV and JSON files, and there are none: leave it out"
+    );
     notes.extend(convert::name_batches(&mut inputs));
     Ok((inputs.into_iter().map(Input::Local).collect(), notes))
+}
+
+/// Whether the file of this name is CSV or JSON.
+pub(crate) fn is_text(name: &str) -> bool {
+    matches!(Form::of(name), Ok(Form::Csv | Form::Json | Form::JsonLines))
 }
 
 fn walk(path: &Path, seen: &mut HashSet<PathBuf>, files: &mut Vec<PathBuf>) -> anyhow::Result<()> {
@@ -132,7 +150,7 @@ fn walk(path: &Path, seen: &mut HashSet<PathBuf>, files: &mut Vec<PathBuf>) -> a
     let found = path.metadata().with_context(unreadable)?;
     ensure!(
         found.is_file() || found.is_dir(),
-        "{} is not a regular file, and an import reads it several times: save it to a file first",
+        "{} is not a regular file, and an import reads it several times: give - instead, and send it to standard input",
         path.display()
     );
     if !seen.insert(path.canonicalize().with_context(unreadable)?) {
@@ -176,8 +194,7 @@ pub(crate) struct Files {
     pub(crate) arrays: Option<Arrays>,
     pub(crate) csv: CsvOptions,
     pub(crate) columns: Arc<ColumnMap>,
-    /// The columns whose strings are never read as the JSON that they spell.
-    pub(crate) literal_strings: Arc<[String]>,
+    pub(crate) json: Arc<JsonOptions>,
     pub(crate) budget: Arc<MemoryBudget>,
 }
 
@@ -232,6 +249,11 @@ impl Files {
         self.groups.iter().map(|it| it.rows).sum()
     }
 
+    /// Whether these are JSON files with one row each. Known after profiling.
+    pub(crate) fn are_documents(&self) -> bool {
+        self.json.has_documents && self.groups.iter().all(|it| it.rows <= 1)
+    }
+
     pub(crate) fn memory(&self) -> Memory {
         Memory::new(&self.budget)
     }
@@ -246,7 +268,7 @@ impl Files {
             );
             Ok(source
                 .with_columns(Arc::clone(&self.columns))
-                .with_literal_strings(Arc::clone(&self.literal_strings)))
+                .with_json_options(Arc::clone(&self.json)))
         };
         group.inputs.iter().zip(&group.versions).map(open).collect()
     }

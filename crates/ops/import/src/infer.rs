@@ -50,6 +50,7 @@ pub(crate) fn schema(
         placed: Vec::new(),
     };
     draft.drop_excluded();
+    let exported_functions = draft.bm25_functions();
     draft.add_columns()?;
     draft.choose_key()?;
     for column in &options.text {
@@ -59,6 +60,16 @@ pub(crate) fn schema(
         draft.add_function(column, FunctionType::TextEmbedding)?;
     }
     draft.ensure_vector()?;
+    if options.analyzer.is_some() && draft.bm25_functions() == exported_functions {
+        let note =
+            "--analyzer has no effect, because no column gets keyword search. --text chooses one.";
+        draft.notes.push(note.to_owned());
+    }
+    let has_dense_vectors = |it: &FieldSchema| has_type(it, DataType::is_dense_vector);
+    if options.metric.is_some() && !draft.schema.fields.iter().any(has_dense_vectors) {
+        let note = "--metric has no effect, because there are no dense vectors.";
+        draft.notes.push(note.to_owned());
+    }
     Ok(draft.schema)
 }
 
@@ -85,6 +96,13 @@ fn has_type(field: &FieldSchema, is: impl Fn(&DataType) -> bool) -> bool {
 }
 
 impl Draft<'_> {
+    fn bm25_functions(&self) -> usize {
+        let functions = self.schema.functions.iter();
+        functions
+            .filter(|it| it.r#type() == FunctionType::Bm25)
+            .count()
+    }
+
     fn field(&mut self, name: &str) -> Option<&mut FieldSchema> {
         self.schema.fields.iter_mut().find(|it| it.name == name)
     }
@@ -387,14 +405,14 @@ impl Draft<'_> {
             return Ok(());
         }
         let texts = self.placed.iter().filter(|(column, name)| {
-            column.example(Kind::Text).is_some()
+            column.word_bytes > 0
                 && fields.iter().any(|it| {
                     it.name == *name && !it.is_primary_key && has_type(it, DataType::is_text)
                 })
         });
-        if let Some(longest) = texts.map(|it| it.0).max_by_key(|it| it.bytes) {
+        if let Some(longest) = texts.map(|it| it.0).max_by_key(|it| it.word_bytes) {
             self.notes.push(format!(
-                "There are no vectors, so column {:?}, which has the most text, gets keyword search. --text chooses another.",
+                "There are no vectors, so column {:?}, which has the most words, gets keyword search. --text chooses another.",
                 longest.name
             ));
             return self.add_function(&longest.name, FunctionType::Bm25);
@@ -402,7 +420,7 @@ impl Draft<'_> {
         let mut unused = field(self.free_name("vector", ""), &DataType::SPARSE_VECTOR);
         unused.nullable = true;
         self.notes.push(format!(
-            "There are neither vectors nor text to search. A collection needs a vector field, so it gets {}, which stays null.",
+            "There are neither vectors nor words to search. A collection needs a vector field, so it gets {}, which stays null.",
             unused.name
         ));
         self.schema.fields.push(unused);

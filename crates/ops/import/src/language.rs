@@ -41,3 +41,26 @@ pub(crate) fn analyzer_for(sample: &str) -> Option<(&'static str, Value)> {
     };
     Some((language.eng_name(), analyzer))
 }
+
+/// The bytes of a text that are in words for which a person might search.
+pub(crate) fn word_bytes(text: &str) -> usize {
+    /// A longer run of Latin letters is more likely a code.
+    const WORD_BYTES_MAX: usize = 30;
+    let in_token = |token: &str| {
+        let word = token.trim_matches(|c: char| !c.is_alphanumeric());
+        let mut signs = word.chars().filter(|c| !c.is_alphabetic());
+        let is_word =
+            signs.next().is_none_or(|sign| "-'’".contains(sign)) && signs.next().is_none();
+        if is_word && word.len() <= WORD_BYTES_MAX {
+            return word.len();
+        }
+        // Some scripts have no spaces between their words.
+        let letters = word.chars().filter(|c| !c.is_ascii() && c.is_alphabetic());
+        letters.map(char::len_utf8).sum()
+    };
+    let tokens = text.split_whitespace().filter(|it| !it.contains("://"));
+    tokens
+        .flat_map(|it| it.split([',', ';', '|']))
+        .map(in_token)
+        .sum()
+}

@@ -50,7 +50,7 @@ mod types;
 mod write;
 
 pub use convert::Conversions;
-pub use files::{Input, LocalFile, find};
+pub use files::{Input, LocalFile, STANDARD_INPUT, find};
 pub use names::collection_name;
 pub use options::Options;
 pub use report::{Event, Plan, PlannedField, Report, Stage};

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 
 use anyhow::{bail, ensure};
-use holdfast_row_files::CsvOptions;
+use holdfast_row_files::{CsvOptions, Form, JsonOptions};
 use holdfast_types::Namespace;
 use schemars::JsonSchema;
 use serde::Deserialize;
+
+use crate::files::is_text;
 
 /// Overrides of what an import infers. Columns are named as in the files.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
@@ -50,7 +52,7 @@ pub struct Options {
     pub metric: Option<String>,
     /// The separator of CSV files.
     pub separator: Option<String>,
-    /// The text that stands for null in CSV files.
+    /// The text that stands for null in CSV and JSON files.
     pub null: Option<String>,
     /// The time zone of a new collection, in which times without an offset are read.
     pub timezone: Option<String>,
@@ -88,6 +90,30 @@ impl Options {
         Ok(())
     }
 
+    /// Refuses an option that applies to none of these files.
+    pub(crate) fn check_formats(&self, files: &[String]) -> anyhow::Result<()> {
+        ensure!(
+            self.separator.is_none() || count_of(Form::Csv, files) > 0,
+            "--separator is for CSV files, and there are none: leave it out"
+        );
+        if self.null.is_some() {
+            ensure!(
+                files.iter().any(|it| is_text(it)) && count_of(Form::Parquet, files) == 0,
+                "--null is for CSV and JSON files: import the other files without it"
+            );
+        }
+        Ok(())
+    }
+
+    /// How the JSON files among these are read.
+    pub(crate) fn json(&self, files: &[String]) -> JsonOptions {
+        JsonOptions {
+            literal_strings: Vec::new(),
+            null_text: self.null.clone(),
+            has_documents: count_of(Form::Json, files) > 1,
+        }
+    }
+
     /// Each column that an option names, with its flag.
     pub(crate) fn columns(&self) -> Vec<(&'static str, &String)> {
         let mut all = Vec::new();
@@ -111,4 +137,8 @@ impl Options {
             null_key: self.null.clone().unwrap_or_default(),
         })
     }
+}
+
+fn count_of(form: Form, files: &[String]) -> usize {
+    files.iter().filter(|it| Form::of(it) == Ok(form)).count()
 }

@@ -18,7 +18,7 @@ use crate::{
     files::{Files, Group, with_flags},
     hive::Constants,
     kinds::{self, Kind},
-    language::SAMPLE_BYTES,
+    language::{self, SAMPLE_BYTES},
     names::suggests_vectors,
     report::{Observer, Stage},
 };
@@ -63,6 +63,8 @@ pub(crate) struct Column {
     /// How many values have each kind, and the first of them.
     pub(crate) kinds: BTreeMap<Kind, (u64, Example)>,
     pub(crate) bytes: u64,
+    /// How many of the bytes are in words, as opposed to links, numbers and identifiers.
+    pub(crate) word_bytes: u64,
     pub(crate) bytes_max: usize,
     /// A sample of the column's first texts, for language detection.
     pub(crate) sample: String,
@@ -141,6 +143,9 @@ impl Column {
         if kind == Kind::Text && self.sample.len() < SAMPLE_BYTES {
             self.sample
                 .extend([&text[..text.floor_char_boundary(SAMPLE_BYTES)], "\n"]);
+        }
+        if kind == Kind::Text {
+            self.word_bytes += language::word_bytes(text) as u64;
         }
         self.bytes += text.len() as u64;
         self.bytes_max = self.bytes_max.max(text.len());
@@ -283,7 +288,7 @@ impl Profile {
             files.groups[at].constants = constants;
             profile.rows += rows;
         }
-        files.literal_strings = profile
+        Arc::make_mut(&mut files.json).literal_strings = profile
             .columns
             .iter()
             .filter(|it| it.has_literal_strings())

@@ -50,6 +50,8 @@ pub fn run(
     observer: &dyn Fn(Event) -> Result<(), Failure>,
 ) -> anyhow::Result<Report> {
     options.check()?;
+    let file_names = Vec::from_iter(inputs.iter().map(Input::name));
+    options.check_formats(&file_names)?;
     let first = inputs.first().context("there are no files to import")?;
     let name = options
         .collection
@@ -70,7 +72,7 @@ pub fn run(
     let mut files = Files {
         csv: options.csv()?,
         arrays: None,
-        literal_strings: Arc::default(),
+        json: Arc::new(options.json(&file_names)),
         groups: Group::all(
             inputs,
             options
@@ -282,6 +284,12 @@ fn plan(
             1 + empty.count(),
             first.name
         ));
+    }
+    if files.are_documents() {
+        notes.push(
+            "Each file is one row. If the rows are inside the files, name them with --rows."
+                .to_owned(),
+        );
     }
     layout::check_columns(&files.groups[0].name, &profile, options, &mut notes)?;
     let mut new = wire::CollectionSchema::default();

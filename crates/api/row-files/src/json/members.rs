@@ -6,8 +6,26 @@ use holdfast_proto::json::read::{each_member, plain};
 use holdfast_types::{CollectionSchema, DataType, Failure, FieldSchema};
 use serde_json::Value;
 
-use super::{LAYOUTS, Row, checked, each_row};
+use super::{LAYOUTS, Row, checked, each_row, extended};
 use crate::{Cell, Form, Memory, Position, Source, Visit};
+
+/// How the values of a JSON file are read by a caller that infers a schema.
+#[derive(Clone, Debug, Default)]
+pub struct JsonOptions {
+    /// The columns whose strings stay strings in a JSON field, even if they spell JSON.
+    pub literal_strings: Vec<String>,
+    /// The string that stands for null.
+    pub null_text: Option<String>,
+    /// Whether an object that fills the file is a row, even if it has lists of objects.
+    pub has_documents: bool,
+}
+
+impl JsonOptions {
+    fn is_null(&self, value: &str) -> bool {
+        let null = self.null_text.as_ref().filter(|_| value.starts_with('"'));
+        null.is_some_and(|null| plain(value).is_ok_and(|text| text == **null))
+    }
+}
 
 /// See [`crate::survey()`].
 pub(crate) fn survey(
@@ -28,12 +46,15 @@ pub(crate) fn survey(
         let mut is_all_nested = true;
         let mut has_rows = false;
         let read = each_member::<serde_json::Error>(row.text, |key, value| {
-            is_all_nested &= value.starts_with(['[', '{']);
-            has_rows |= row.is_doubtful && holds_rows(value, 3);
+            let scalar = extended::scalar(value);
+            is_all_nested &= scalar.is_none() && value.starts_with(['[', '{']);
+            has_rows |= row.is_doubtful && !source.json.has_documents && holds_rows(value, 3);
             if visited.is_ok() {
-                let cell = source
-                    .field_for(&key)
-                    .map_or(Cell::Null, |_| Cell::Json(value));
+                let cell = if source.field_for(&key).is_none() || source.json.is_null(value) {
+                    Cell::Null
+                } else {
+                    Cell::Json(scalar.as_deref().unwrap_or(value))
+                };
                 visited = visit(position, &key, cell);
             }
             Ok(())
@@ -73,7 +94,7 @@ fn holds_rows(value: &str, depth: u32) -> bool {
     depth > 0 && each_member::<serde_json::Error>(value, look).is_ok() && (is_found || objects > 1)
 }
 
-/// Renames a row's keys as [`Source::with_columns`] specifies. Anything but an object is returned
+/// Renames a row's keys as [`Source::with_columns`] specifies, and gives its values the form that their fields take. Anything but an object is returned
 /// unchanged.
 pub(super) fn for_fields<'r>(
     source: &Source,
@@ -81,9 +102,14 @@ pub(super) fn for_fields<'r>(
     row: &'r str,
 ) -> Cow<'r, str> {
     let is_json = |field: &FieldSchema| field.data_type == DataType::Json && !field.is_dynamic;
+    let keeps_values = || {
+        source.json.null_text.is_none()
+            && !schema.fields.iter().any(is_json)
+            && !row.contains("\"$")
+    };
     if source
         .columns()
-        .is_none_or(|it| it.is_empty() && !schema.fields.iter().any(is_json))
+        .is_none_or(|it| it.is_empty() && keeps_values())
     {
         return row.into();
     }
@@ -91,9 +117,22 @@ pub(super) fn for_fields<'r>(
     let read = each_member::<serde_json::Error>(row, |key, value| {
         if let Some(field) = source.field_for(&key) {
             let comma = if text.len() > 1 { "," } else { "" };
+            let is_typed = schema
+                .field(field)
+                .is_some_and(|it| it.data_type != DataType::Json);
+            let scalar = extended::scalar(value).filter(|_| is_typed);
+            let value = match &scalar {
+                Some(scalar) => scalar,
+                None if source.json.is_null(value) => "null",
+                None => value,
+            };
             let is_string = schema.field(field).is_some_and(is_json)
                 && value.starts_with('"')
-                && (source.literal_strings.iter().any(|column| *column == *key)
+                && (source
+                    .json
+                    .literal_strings
+                    .iter()
+                    .any(|column| *column == *key)
                     || is_plain_string(value));
             let encoded = is_string.then(|| Value::from(value).to_string());
             let is_vector = schema

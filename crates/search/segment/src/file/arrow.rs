@@ -23,7 +23,7 @@ use arrow_buffer::Buffer;
 use arrow_ipc::{
     convert::try_fb_to_schema,
     reader::{FileDecoder, read_footer_length},
-    root_as_footer,
+    root_as_footer, root_as_message,
     writer::{FileWriter, IpcWriteOptions},
 };
 use arrow_schema::{ArrowError, Schema, SchemaRef};
@@ -183,6 +183,17 @@ fn decode(file: &str, bytes: &Bytes, footer: &Footer) -> Result<ArrowFile, Damag
     for (block, range) in contents.batches {
         let at = range.start;
         let len = range.len();
+        // A compressed buffer names its own size, which the decoder would allocate. The metadata follow a marker and
+        // their length.
+        let message = root_as_message(&buffer[at + 8..at + len]).ok();
+        let metadata = message.and_then(|it| it.header_as_record_batch());
+        if metadata.is_none_or(|it| it.compression().is_some()) {
+            return Err(damaged(
+                file,
+                at,
+                "a record batch is malformed or compressed",
+            ));
+        }
         let batch = decoder
             .read_record_batch(&block, &buffer.slice_with_length(at, len))
             .map_err(|e| damaged(file, at, e.to_string()))?
