@@ -97,7 +97,7 @@ def test_a_first_visit(page, open_server):
 
     link(page, "Search").click()
     enter(page, "Search for", "galaxy")
-    expect(field(page, "Hits").get_by_role("row").filter(has_text="Galaxy")).to_have_count(10)
+    expect(field(page, "Hits").get_by_role("listitem").filter(has_text="Galaxy")).to_have_count(10)
 
     link(page, "Map").click()
     expect(page.get_by_role("listitem").filter(has_text="science fiction")).to_be_visible()
@@ -271,7 +271,7 @@ def test_an_inserted_row_is_found_by_a_hybrid_search_with_its_words_marked(page,
     Shell(open_server)("import", file, "--collection", "passages.pets", "--text", "title", "--text", "body")
     page.goto(f"{open_server.http}/ui/#/collection?db=passages&name=pets")
     button(page, "Insert a row").click()
-    passage = f"{HTML} {'and so on ' * 30}away from Cats at night"
+    passage = f"{HTML} {'and so on ' * 20}away from Cats at night"
     field(page, "title").fill("mice")
     field(page, "body").fill(passage)
     confirm(page, "Insert")
@@ -281,7 +281,8 @@ def test_an_inserted_row_is_found_by_a_hybrid_search_with_its_words_marked(page,
     field(page, "Search for").fill("cats")
     button(page, "Search").click()
     expect(page.locator("mark")).to_have_text(["cats", "Cats"])
-    expect(page.locator("td.passage").last).to_have_text(passage)
+    expect(page.locator(".passage").last).to_contain_text("so on away from Cats at night")
+    expect(page.locator(".passage b")).to_have_count(0)
 
 
 def test_an_edit_changes_nothing_else(page, open_server):

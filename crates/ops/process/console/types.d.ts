@@ -68,7 +68,7 @@ interface Description extends Schema {
   description: string;
   fields: Field[];
   structFields: { name: string; fields: Field[] }[];
-  functions: { name: string; inputFieldNames: string[]; outputFieldNames: string[] }[];
+  functions: { name: string; type: number; params: Pair[]; inputFieldNames: string[]; outputFieldNames: string[] }[];
   aliases: string[];
   indexes: { indexName: string; fieldName: string; metricType: string }[];
   load: string;
@@ -128,6 +128,7 @@ interface ClusterStatus {
   problems: { name: string; problem: string }[];
   without_object_store: string[];
   open_to_all: string[];
+  etcd_members?: { name: string; address: string; state: string }[];
   etcd_problem: string | null;
   logs?: { log: number; under_replicated: number[] }[];
   damaged_logs?: Json[];

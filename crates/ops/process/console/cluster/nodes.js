@@ -19,12 +19,13 @@ function problems(status) {
   return [
     status.etcd_problem && `etcd does not answer: ${status.etcd_problem}`,
     ...status.nodes.map((node) => (node.problem || !isOk(node)) && `${node.node}: ${node.problem || node.state}`),
+    ...(status.etcd_members ?? []).map((it) => it.state === "down" && `etcd member ${it.name} is down.`),
     ...(status.logs ?? []).map((it) => it.under_replicated.length && `Log ${it.log} lacks a copy.`),
     ...status.without_object_store.map((node) => `${node} can't reach the object store.`),
     ...status.open_to_all.map((node) => `${node} serves other machines without a login: set auth.enabled = true.`),
     ...status.channels.map((it) => it.owner === null && `Channel ${it.channel} has no owner, so its writes wait.`),
     status.damaged_logs?.length &&
-      `${count(status.damaged_logs.length, "log")} with damaged metadata: see holdfast ctl status.`,
+      `${count(status.damaged_logs.length, "log")} with damaged metadata: see holdfast status.`,
     ...status.problems.map(({ name, problem }) => `${name}: ${problem}`),
     status.storage?.warning && `Storage: ${status.storage.warning}.`,
     status.rows_problem && `Row counts are missing: ${status.rows_problem}`,
@@ -56,6 +57,19 @@ function zoneCards(status) {
   const tiles = (/** @type {string} */ zone) =>
     status.nodes.filter((it) => it.zone === zone).map((it) => nodeTile(it, status));
   return zones.map((zone) => card(zone ? `Zone ${zone}` : "Server", h("ul", { class: "tiles" }, tiles(zone))));
+}
+
+/** @param {NonNullable<ClusterStatus["etcd_members"]>} members */
+function etcdCard(members) {
+  const tiles = members.map(({ name, address, state }) =>
+    h(
+      "li",
+      {},
+      h("div", { class: "row spread" }, h("strong", {}, name), badge(state, state === "ok" ? "good" : "warn")),
+      h("small", {}, address),
+    ),
+  );
+  return card("etcd", h("ul", { class: "tiles" }, tiles));
 }
 
 /**
@@ -130,11 +144,15 @@ function storageCard(it) {
       ["Backups", bytes(it.backups_bytes)],
       ["Garbage", bytes(it.garbage_bytes)],
     ]),
-    muted(
-      `The local disk has ${bytes(it.disk_free_bytes)} free of ${bytes(it.disk_bytes)}. `,
-      it.history_bytes_max !== null && `Window and archive may take ${bytes(it.history_bytes_max)}. `,
-      it.history_from !== null && ["History since ", time(Date.parse(it.history_from)), ". "],
-      ["Measured ", time(Date.parse(it.measured)), "."],
+    h(
+      "footer",
+      {},
+      muted(
+        `The local disk has ${bytes(it.disk_free_bytes)} free of ${bytes(it.disk_bytes)}. `,
+        it.history_bytes_max !== null && `Window and archive may take ${bytes(it.history_bytes_max)}. `,
+        it.history_from !== null && ["History since ", time(Date.parse(it.history_from)), ". "],
+        ["Measured ", time(Date.parse(it.measured)), "."],
+      ),
     ),
   ]);
 }
@@ -153,8 +171,8 @@ export function nodesPage() {
         ["Collections", number(status.collections.length)],
       ]),
       found.slice(0, PROBLEMS_MAX).map((problem) => notice(problem, "warn")),
-      found.length > PROBLEMS_MAX && notice("holdfast ctl status lists the other problems.", "warn"),
-      h("div", { class: "columns" }, zoneCards(status)),
+      found.length > PROBLEMS_MAX && notice("holdfast status lists the other problems.", "warn"),
+      h("div", { class: "columns" }, zoneCards(status), status.etcd_members && etcdCard(status.etcd_members)),
       status.storage && storageCard(status.storage),
       card("Channels", channelTable(status, channels)),
       card("Replicas", replicaTable(status, replicas)),

@@ -3,11 +3,10 @@
 import { pause, rest, session } from "../lib/api.js";
 import { ask, toast } from "../lib/dialogs.js";
 import { fill, h } from "../lib/dom.js";
-import { number } from "../lib/format.js";
 import { later, load } from "../lib/loading.js";
 import { go, href, hrefOf, refresh, targetOf, wholeCollection } from "../lib/route.js";
-import { button, card, empty, heading, stats } from "../lib/widgets.js";
-import { describe, flushedSize, liveRows, loadBadge } from "./fields.js";
+import { button, card, empty, heading } from "../lib/widgets.js";
+import { describe, liveRows, loadBadge } from "./fields.js";
 import { importTab } from "./import.js";
 import { indexesTab, loadCollection } from "./indexes.js";
 import { mapTab } from "./map.js";
@@ -105,13 +104,12 @@ export function collectionPage(query) {
     (about, reload) => [
       heading(
         title,
-        about.description,
+        summary(target, about),
         (session.is_admin || session.recovers.includes(target.dbName)) &&
           h("a", { class: "button", href: hrefOf("timeline", target) }, "Timeline"),
         about.load === "LoadStateLoaded" && button("Release", () => release(wholeCollection(target))),
         button(target.namespace ? "Drop the collection" : "Drop", () => drop(wholeCollection(target)), "danger"),
       ),
-      summary(target, about),
       tabbed(target, about, query, reload),
     ],
   );
@@ -122,18 +120,13 @@ export function collectionPage(query) {
  * @param {Description} about
  */
 function summary(target, about) {
-  /** @type {[string, Child][]} */
-  const size = session.is_admin ? [["Flushed", later(flushedSize(target))]] : [];
-  /** @type {[string, Child][]} */
-  const namespace = target.namespace ? [["Namespace", target.namespace]] : [];
-  return stats([
-    ["Rows", rowsStat(target)],
-    ...size,
-    ["State", loadBadge(about)],
-    ["Shards", number(about.shardsNum)],
-    ["Consistency", about.consistencyLevel],
-    ...namespace,
-  ]);
+  return [
+    loadBadge(about),
+    " Rows: ",
+    rowsStat(target),
+    target.namespace && ` · Namespace: ${target.namespace}`,
+    about.description && [" · ", h("span", {}, about.description)],
+  ];
 }
 
 /**

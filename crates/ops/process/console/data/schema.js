@@ -1,9 +1,16 @@
 // The fields, aliases and properties of a collection.
 
+import { session } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { badge, card, code, muted, table } from "../lib/widgets.js";
+import { number } from "../lib/format.js";
+import { later } from "../lib/loading.js";
+import { badge, card, code, muted, stats, table } from "../lib/widgets.js";
 import { aliasesCard } from "./aliases.js";
-import { allFields, typeName } from "./fields.js";
+import { allFields, flushedSize, typeName } from "./fields.js";
+
+/** The numbers of the types of functions. */
+const BM25 = 1;
+const TEXT_EMBEDDING = 2;
 
 /**
  * @param {Field} field
@@ -17,10 +24,31 @@ function traits(field, about) {
     field.partitionKey && "partition key",
     field.clusteringKey && "clustering key",
     field.nullable && "nullable",
-    source && `computed from ${source.inputFieldNames.join(", ")}`,
   ];
-  return all.map((trait) => trait && badge(trait));
+  return [all.map((trait) => trait && badge(trait)), source && h("div", {}, origin(source)), analyzerOf(field)];
 }
+
+/**
+ * Says how a function computes its field.
+ * @param {Description["functions"][number]} source
+ */
+function origin(source) {
+  const input = source.inputFieldNames.join(", ");
+  if (source.type !== TEXT_EMBEDDING) return `${source.type === BM25 ? "BM25" : "MinHash"} of ${input}`;
+  const model = parameter(source, "model_name");
+  const provider = parameter(source, "provider");
+  return [`Embedding of ${input} by `, model ? code(model) : "the model", ` (${provider})`];
+}
+
+/** @param {Field} field */
+function analyzerOf(field) {
+  if (parameter(field, "enable_analyzer")?.toLowerCase() !== "true") return null;
+  const definition = parameter(field, "multi_analyzer_params") ?? parameter(field, "analyzer_params") ?? "standard";
+  return h("div", {}, "Analyzer ", code(/^\{\s*"type"\s*:\s*"(\w+)"\s*\}$/.exec(definition)?.[1] ?? definition));
+}
+
+/** @type {(owner: {params: Pair[]}, key: string) => string | undefined} */
+const parameter = ({ params }, key) => params.find((it) => it.key === key)?.value;
 
 /** @type {import("./collection.js").Tab} */
 export function schemaTab(target, about) {
@@ -35,8 +63,11 @@ export function schemaTab(target, about) {
     ["Name", ({ key }) => key],
     ["Value", ({ value }) => value],
   ]);
+  /** @type {[string, Child][]} */
+  const size = session.is_admin ? [["Flushed", later(flushedSize(target))]] : [];
   return [
     card("Fields", fields),
+    stats([...size, ["Shards", number(about.shardsNum)], ["Consistency", about.consistencyLevel]]),
     h("div", { class: "columns" }, aliasesCard(target, about), card("Properties", propertyTable)),
   ];
 }

@@ -4,6 +4,7 @@ import { parseJson, rest } from "../lib/api.js";
 import { fill, h } from "../lib/dom.js";
 import { count, duration, number } from "../lib/format.js";
 import { load } from "../lib/loading.js";
+import { remember } from "../lib/route.js";
 import {
   badge,
   card,
@@ -18,14 +19,17 @@ import {
   toolbar,
 } from "../lib/widgets.js";
 import { allFields, isVector, keyOf, readableVectors, scalarOutputs, typeName } from "./fields.js";
-import { passageColumns } from "./passages.js";
-import { filterInput, rowColumns, similarColumn, textOf } from "./rows.js";
+import { hitList } from "./hits.js";
+import { findMarks } from "./passages.js";
+import { filterInput, textOf } from "./rows.js";
 
 const EXPLAIN = "$explain";
 /** Stands for all fields that take a text. */
 const HYBRID = "All (hybrid)";
 /** With fewer hits of each field, the limit would change which row is best. */
 const FUSED_HITS_MIN = 100;
+/** On a narrower screen, the options would push the hits out of sight. style.css has the same width. */
+const WIDE_SCREEN = "(width >= 820px)";
 
 /**
  * The part of the request that says what to search for.
@@ -63,21 +67,14 @@ function explained(explanation) {
 /**
  * @param {Target} target
  * @param {Description} about
- * @param {{hits: Row[], took: number, metric: string, passages: import("../lib/widgets.js").Column<Row>[]}} result
+ * @param {{hits: Row[], took: number, metric: string, marks: import("./passages.js").Marks}} result
  */
-function hitCards(target, about, { hits, took, metric, passages }) {
+function resultCards(target, about, result) {
+  const { hits, took, metric } = result;
   if (!hits.length) return card("", empty("search", "No hits", "Loosen the filter, or search for something else."));
-  const largest = Math.max(...hits.map((hit) => Math.abs(hit.distance))) || 1;
-  const score = (/** @type {Row} */ { distance }) => [
-    h("span", { class: "bar" }, h("i", { style: { width: `${(100 * Math.abs(distance)) / largest}%` } })),
-    Number(distance).toFixed(4),
-  ];
-  const columns = rowColumns(target, about, hits, ["distance", EXPLAIN]).map(
-    (column) => passages.find((it) => it[0] === column[0]) ?? column,
-  );
-  const hitTable = pagedTable(hits, [[metric, score, "score"], ...columns, similarColumn(target, about)]);
+  const list = hitList(target, about, result, ["distance", EXPLAIN]);
   return [
-    card("Hits", hitTable, muted(`${count(hits.length, "hit")} in ${duration(took)}`)),
+    card("Hits", list, muted(`${count(hits.length, "hit")} by ${metric} in ${duration(took)}`)),
     hits[0][EXPLAIN] ? card("What the server did", explained(hits[0][EXPLAIN])) : null,
   ];
 }
@@ -90,12 +87,13 @@ export function searchTab(target, about, query) {
   /** @type {Record<string, Field[]>} */
   const fieldsBy = { Row: stored, Vector: [...stored, ...inStructs], Text: computed };
   const ways = Object.keys(fieldsBy).filter((way) => fieldsBy[way].length);
-  const by = select(ways, computed.length && !query.has("row") ? "Text" : ways[0], { onchange: () => adapt() });
+  const usualWay = computed.length && !query.has("row") ? "Text" : ways[0];
+  const by = select(ways, query.get("by") ?? usualWay, { onchange: () => adapt() });
   const field = select([], undefined, { onchange: () => showHint() });
   const metricOfField = () => about.indexes.find((index) => index.fieldName === field.value)?.metricType || "Distance";
-  const text = input({ type: "search", required: true, value: query.get("row") ?? "" });
-  const filter = filterInput(about, "");
-  const limit = input({ type: "number", min: 1, value: 10, required: true, class: "short" });
+  const text = input({ type: "search", required: true, value: query.get("for") ?? query.get("row") ?? "" });
+  const filter = filterInput(about, query.get("filter") ?? "");
+  const limit = input({ type: "number", min: 1, value: query.get("limit") ?? 10, required: true, class: "short" });
   const explain = input({ type: "checkbox" });
   const results = h(
     "div",
@@ -153,26 +151,38 @@ export function searchTab(target, about, query) {
       hits,
       took,
       metric,
-      passages: words && hits.length ? await passageColumns(target, about, hits, words) : [],
+      marks: words && hits.length ? await findMarks(target, about, hits, words) : new Map(),
     };
   };
-  const run = () =>
+  const run = () => {
+    remember({ by: by.value, for: text.value, in: field.value, filter: filter.value, limit: limit.value });
     fill(
       results,
-      load(search, (result) => hitCards(target, about, result)),
+      load(search, (result) => resultCards(target, about, result)),
     );
+  };
   adapt();
+  field.selectedIndex = Math.max(
+    0,
+    [...field.options].findIndex((it) => it.value === query.get("in")),
+  );
+  showHint();
   if (text.value) run();
-  const form = toolbar(
-    run,
+  const options = h(
+    "div",
+    { class: "toolbar" },
     labelled("Search by", by),
-    h("div", { class: "grow" }, labelled("Search for", text)),
     labelled("In the field", field),
-    h("div", { class: "break" }),
     h("div", { class: "grow" }, labelled("Filter", filter)),
     labelled("Limit", limit),
     checkbox("Explain", explain),
+  );
+  const isOpen = matchMedia(WIDE_SCREEN).matches || filter.value !== "";
+  const form = toolbar(
+    run,
+    h("div", { class: "grow" }, labelled("Search for", text)),
     submit("Search"),
+    h("details", { class: "break", open: isOpen }, h("summary", {}, "Options"), options),
   );
   return [card("", form), results];
 }

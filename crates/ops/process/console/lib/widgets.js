@@ -64,7 +64,7 @@ export const empty = (symbol, title, advice, ...actions) =>
     "div",
     { class: "empty" },
     icon(symbol),
-    h("h3", {}, title),
+    h("h2", {}, title),
     h("p", {}, advice),
     h("div", { class: "row" }, actions),
   );
@@ -119,7 +119,9 @@ export function table(items, wanted) {
   );
   const cells = (/** @type {T} */ item) => columns.map(([, cell, kind]) => h("td", { class: kind }, cell(item)));
   const rows = items.map((item) => h("tr", {}, cells(item)));
-  return h("div", { class: "scroll" }, h("table", {}, h("thead", {}, h("tr", {}, titles)), h("tbody", {}, rows)));
+  const whole = h("table", {}, h("thead", {}, h("tr", {}, titles)), h("tbody", {}, rows));
+  // With the focus, the arrow keys scroll a table that is wider than the screen.
+  return h("div", { class: "scroll", tabindex: 0 }, whole);
 }
 
 /**
@@ -147,18 +149,24 @@ export function pager(first, shown, total, turn, hasNext = first + shown < total
  * @template T
  * @param {T[]} items
  * @param {(Column<T> | false)[]} columns
- * @param {{page: number}} place outlives the table, so that a refresh stays on its page
+ * @param {{page: number}} [place]
+ * @param {number} [size]
  */
-export function pagedTable(items, columns, place = { page: 0 }, size = 20) {
+export const pagedTable = (items, columns, place, size) => paged(items, (shown) => table(shown, columns), place, size);
+
+/**
+ * Shows items in pages.
+ * @template T
+ * @param {T[]} items
+ * @param {(shown: T[]) => Child} show
+ * @param {{page: number}} place outlives the element, so that a refresh stays on its page
+ */
+export function paged(items, show, place = { page: 0 }, size = 20) {
   const element = h("div");
   const turn = (/** @type {number} */ step) => {
     place.page = Math.max(0, Math.min(place.page + step, Math.ceil(items.length / size) - 1));
     const shown = items.slice(place.page * size, (place.page + 1) * size);
-    fill(
-      element,
-      table(shown, columns),
-      items.length > size && pager(place.page * size, shown.length, items.length, turn),
-    );
+    fill(element, show(shown), items.length > size && pager(place.page * size, shown.length, items.length, turn));
   };
   turn(0);
   return element;

@@ -1,6 +1,7 @@
 // How much each disaster would lose if it happened now.
 
 import { admin, clusterStatus, listSchedules, now, session } from "../lib/api.js";
+import { command, withCommands } from "../lib/commands.js";
 import { h } from "../lib/dom.js";
 import { count, duration } from "../lib/format.js";
 import { load } from "../lib/loading.js";
@@ -123,7 +124,7 @@ function tier({ tier, findings, unchecked, advice }) {
   const lacking = table(findings, [
     ["For the tier", (it) => badge(it.tier)],
     ["What is missing", (it) => it.problem],
-    ["Remedy", (it) => it.remedy],
+    ["Remedy", (it) => withCommands(it.remedy)],
   ]);
   return [
     h(
@@ -132,10 +133,10 @@ function tier({ tier, findings, unchecked, advice }) {
       "This deployment has the tier ",
       h("strong", {}, tier),
       ". ",
-      muted("docs/operations/resilience.md compares the tiers."),
+      muted("The tiers rise from single over backups, bucket, zones, second-bucket and standby to synchronous."),
     ),
     findings.length > 0 && lacking,
-    advice.map((text) => h("footer", {}, muted(`Advice: ${text}`))),
+    advice.map((text) => h("footer", {}, muted("Advice: ", withCommands(text)))),
     unchecked.map((text) => h("footer", {}, muted(`Not checked: ${text}`))),
   ];
 }
@@ -146,12 +147,12 @@ function safety({ state, loss, recovery, concerns }) {
   const tone = state === "safe" ? "good" : "warn";
   const steps = table(concerns, [
     ["Why", (it) => it.problem],
-    ["Next step", (it) => it.remedy],
+    ["Next step", (it) => withCommands(it.remedy)],
   ]);
   return [
     h("p", { class: "padded" }, badge(word, tone), ` If this site vanished now, ${loss} would be lost.`),
     concerns.length > 0 && steps,
-    recovery && h("footer", {}, muted(`To recover, provided that ${recovery.assumes}: ${recovery.command}`)),
+    recovery && h("footer", {}, muted(`To recover, provided that ${recovery.assumes}: `, command(recovery.command))),
   ];
 }
 

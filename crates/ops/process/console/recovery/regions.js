@@ -1,6 +1,7 @@
 // The sites with their lag; switchover, failover, and the writes that a failover left behind.
 
 import { admin } from "../lib/api.js";
+import { command } from "../lib/commands.js";
 import { ask, toast } from "../lib/dialogs.js";
 import { h } from "../lib/dom.js";
 import { bytes, count, duration } from "../lib/format.js";
@@ -160,12 +161,12 @@ export function regionsPage() {
   let salvage;
   const show = (/** @type {SiteStatus} */ here) => {
     if (!here.others?.length) {
-      const command = code(`holdfast standalone --standby-of ${here.address || "http://THIS-SERVER:19530"}`);
+      const start = command(`holdfast standalone --standby-of ${here.address || "http://THIS-SERVER:19530"}`);
       return card(
         "",
         empty("globe", "This is the only site", [
           "A standby site copies everything, serves reads, and can take over. Start one with ",
-          command,
+          start,
         ]),
       );
     }
