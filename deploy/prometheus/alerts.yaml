@@ -180,12 +180,11 @@ groups:
           summary: etcd does not answer. Definitions can't change, and no process can take over from a failed one.
           runbook: docs/operations/runbook.md#etcd-fails
 
-      # A pod that is not scheduled is no target, which leaves an even number of them.
       - alert: HoldfastEtcdMemberDown
         expr: |
-          min(up{job="holdfast-etcd"}) == 0
+          max(holdfast_meta_etcd_members_down) > 0
+            or min(up{job="holdfast-etcd"}) == 0
             or min(etcd_server_has_leader{job="holdfast-etcd"}) == 0
-            or count(up{job="holdfast-etcd"}) % 2 == 0
         for: 5m
         labels: {severity: ticket}
         annotations:

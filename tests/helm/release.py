@@ -126,7 +126,7 @@ class Release:
         return done.stdout
 
     def status(self) -> dict:
-        """What `holdfast ctl status` says."""
+        """What `holdfast status` says."""
         return json.loads(self.run("ctl", "status", "--json"))
 
     def check(self, *flags: str) -> subprocess.CompletedProcess:

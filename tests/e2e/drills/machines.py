@@ -11,7 +11,7 @@ from pathlib import Path
 
 from server import PROJECT, wait_until
 
-PACKAGES = "systemd-sysv openssh-server sudo adduser ca-certificates etcd-server haproxy"
+PACKAGES = "systemd-sysv openssh-server sudo adduser ca-certificates etcd-server haproxy prometheus"
 #: The address of the drill's own process.
 DRILL_HOST = "10.0.0.254"
 PATH = "PATH=/usr/local/bin:/usr/sbin:/usr/bin"
@@ -26,7 +26,8 @@ find sysinit.target.wants -type l ! -name 'systemd-journal*' ! -name systemd-tmp
 : > /etc/resolv.conf
 echo '127.0.0.1 localhost machine' > /etc/hosts
 echo machine > /etc/hostname
-rm /etc/systemd/system/multi-user.target.wants/haproxy.service
+rm /etc/systemd/system/multi-user.target.wants/haproxy.service /etc/systemd/system/multi-user.target.wants/prometheus.service
+mkdir /srv/shared
 useradd --create-home --shell /bin/bash admin
 echo 'admin ALL=(ALL) NOPASSWD: ALL' > /etc/sudoers.d/admin
 mkdir ~admin/.ssh
@@ -40,9 +41,10 @@ chown -R admin: .
 
 #: Becomes the first process of a machine. The kernel's settings are read-only there, and it has no real devices.
 BOOT = rf"""
-mkdir upper work root
+mkdir -p upper work root
 mount -t overlay overlay -o lowerdir=../debian,upperdir=upper,workdir=work root
 cd root
+mount --bind ../../shared srv/shared
 mount -t proc proc proc
 mount --bind -o ro proc/sys proc/sys
 mount -t sysfs -o ro sysfs sys
@@ -81,15 +83,16 @@ def own_cgroup() -> Path:
 
 
 class Machine:
-    """A running container with one address and an empty disk of its own."""
+    """A running container with one address. Its disk is in `folder`, and all machines share `/srv/shared`."""
 
     def __init__(self, host: str, folder: Path):
         self.host = host
+        self.folder = folder
         self.link = folder.name
         # systemd tracks its services in this group, and sees no other.
         self.cgroup = own_cgroup() / f"{folder.parent.name}-{folder.name}"
         self.cgroup.mkdir()
-        folder.mkdir()
+        folder.mkdir(exist_ok=True)
         enter = 'echo $$ > "$0/cgroup.procs"; exec unshare --net --mount --pid --uts --ipc --cgroup --fork sh -ec "$1"'
         with (folder / "boot.log").open("w") as log:
             self.process = subprocess.Popen(
@@ -129,11 +132,17 @@ class Machine:
         assert process.wait() == 0, f"on {self.host}: {script}\n{output}"
         return output
 
+    def hang(self) -> None:
+        """Freezes all processes. The kernel still accepts connections."""
+        (self.cgroup / "cgroup.freeze").write_text("1")
+
     def destroy(self) -> None:
-        """Cuts the network first, so that the others see no connection close, and then kills all processes."""
+        """Kills all processes."""
         subprocess.run(["ip", "link", "delete", self.link], check=False)
         with contextlib.suppress(ProcessLookupError):
             os.kill(self.pid, signal.SIGKILL)
+        # The parent of a hung machine is frozen too, and could not end.
+        (self.cgroup / "cgroup.freeze").write_text("0")
         self.process.wait()
         for group, _, _ in os.walk(self.cgroup, topdown=False):
             os.rmdir(group)
@@ -149,22 +158,28 @@ class Network:
         self.booted = 0
         unpack = f'. scripts/bare-debian.sh; root=$1; bare_debian {PACKAGES}; inside sh -ec "$2"'
         shell(unpack, folder / "debian", PREPARE)
+        (folder / "shared").mkdir()
+        (folder / "shared").chmod(0o777)
         if etcd:
             shell('install "$1" "$2"', etcd.resolve(), folder / "debian/usr/local/bin/etcd")
         shell(
             f"ip link set lo up; ip link add switch up address 02:00:00:00:00:01 type bridge; ip address add {DRILL_HOST}/24 dev switch"
         )
 
-    def boot(self, host: str) -> Machine:
-        """Starts a new machine."""
+    def boot(self, host: str, disk: Path | None = None) -> Machine:
+        """Starts a new machine, or the destroyed one whose folder is `disk`."""
         self.booted += 1
-        machine = self.machines[host] = Machine(host, self.folder / f"machine{self.booted}")
+        machine = self.machines[host] = Machine(host, disk or self.folder / f"machine{self.booted}")
         machine.connect()
         return machine
 
-    def destroy(self, host: str) -> None:
-        """Ends a machine without warning. Its journal stays in the folder."""
-        self.machines.pop(host).destroy()
+    def destroy(self, *hosts: str) -> None:
+        """Ends machines at one moment, without warning. Their disks stay in the folder."""
+        machines = [self.machines.pop(host) for host in hosts]
+        # The network is cut first, so that the others see no connection close.
+        shell("; ".join(f"ip link set {machine.link} down" for machine in machines))
+        for machine in machines:
+            machine.destroy()
 
     def close(self) -> None:
         """Ends all machines."""

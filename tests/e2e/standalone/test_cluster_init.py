@@ -1,5 +1,6 @@
-"""The folder that `holdfast cluster init` writes. Without --ssh, the command connects to nothing."""
+"""The folder that `holdfast cluster init` writes. Its hosts do not exist, and without --ssh it waits for none."""
 
+import shutil
 import stat
 import tomllib
 
@@ -9,6 +10,8 @@ from server import run_holdfast
 
 HOSTS = ["a.invalid", "b.invalid", "2001:db8::3"]
 STORE = ["--store", "s3://books/main"]
+#: Later commands ask etcd first. These hosts can't be found, and are soon given up.
+OFFLINE = ["a.invalid", "b.invalid", "c.invalid", *STORE, "--set", "etcd.operation_timeout=2s"]
 SECRET = "a-secret-key-of-the-bucket"
 
 
@@ -92,7 +95,7 @@ def test_a_zone_has_one_member_of_etcd(folder):
 
 
 def test_renewing_changes_only_the_certificates_of_the_machines(folder):
-    cluster(folder, "init", *HOSTS, *STORE)
+    cluster(folder, "init", *OFFLINE)
     before = contents(folder)
     cluster(folder, "renew")
     changed = {name for name, content in contents(folder).items() if content != before.get(name)}
@@ -103,13 +106,60 @@ def test_renewing_changes_only_the_certificates_of_the_machines(folder):
 
 def test_a_refused_command_changes_no_file(folder):
     assert "set --dir" in cluster(folder, "renew", code=1)
-    cluster(folder, "init", *HOSTS, *STORE)
+    cluster(folder, "init", *OFFLINE)
     before = contents(folder)
     assert "exists" in cluster(folder, "init", *HOSTS, *STORE, code=1)
     assert "fewer than three zones" in cluster(folder, "remove", "node-1", code=1)
     assert "there is no machine" in cluster(folder, "replace", "node-7", "d.invalid", code=1)
     assert "already" in cluster(folder, "add", HOSTS[0], code=1)
+    advice = "holdfast cluster recover node-1=NEW_HOST node-2=NEW_HOST node-3=NEW_HOST"
+    assert advice in cluster(folder, "replace", "node-3", "d.invalid", code=1)
+    assert "named twice" in cluster(folder, "recover", "node-2=d.invalid", "b.invalid=e.invalid", code=1)
+    assert "a successor" in cluster(folder, "recover", "node-2=d.invalid", "node-3", code=1)
+    losses = ["node-2=d.invalid", "node-3=e.invalid"]
+    assert "add --yes" in cluster(folder, "recover", *losses, code=1)
+    plan = cluster(folder, "recover", *losses, "--dry-run")
+    assert "run on node-1 (a.invalid), node-4 (d.invalid), node-5 (e.invalid)" in plan
+    assert "may be lost" in plan
     assert contents(folder) == before
+
+
+def test_a_given_root_key_is_used(folder, tmp_path):
+    (key := tmp_path / "old.key").write_bytes(bytes(range(32)))
+    cluster(folder, "init", *OFFLINE, "--root-key", key)
+    assert (folder / "node-2/root.key").read_bytes() == key.read_bytes()
+
+
+def test_only_a_change_of_the_folder_raises_its_revision(folder):
+    def revision():
+        return tomllib.loads((folder / "node-1/cluster.toml").read_text())["revision"]
+
+    cluster(folder, "init", *OFFLINE)
+    cluster(folder, "renew")
+    assert revision() == 1
+    (folder / "shared/another.key").write_text("key")
+    cluster(folder, "renew")
+    assert revision() == 2
+
+
+def test_a_folder_is_rebuilt_from_the_files_of_a_machine(folder, tmp_path):
+    cluster(folder, "init", *OFFLINE, "--public-host", "db.invalid")
+    before = contents(folder)
+    machine = shutil.copytree(folder / "node-2", tmp_path / "machine")
+    assert "no machine has" not in cluster(folder, "fetch", "--from", machine)
+    assert contents(tmp_path / "cluster.old-1") == before
+    cluster(folder, "renew")
+
+    shutil.rmtree(folder)
+    assert "no machine has peer-ca.key" in cluster(folder, "fetch", "--from", machine)
+    after = contents(folder)
+    for name in ("cluster.toml", "root.token", "ca.pem", "shared/root.key", "node-3/etcd.env"):
+        assert after[name] == before[name], name
+    assert settings(folder / "node-3") == tomllib.loads(before["node-3/holdfast.toml"].decode())
+    assert "renew --new-authority" in cluster(folder, "renew", code=1)
+
+    cluster(tmp_path / "other", "init", *OFFLINE)
+    assert "another cluster" in cluster(tmp_path / "other", "fetch", "--from", machine, code=1)
 
 
 @pytest.mark.parametrize(

@@ -7,6 +7,7 @@
 //! | [`register`]  | keeps a process's own entry in the store for as long as it runs |
 //! | [`name`]      | whether a name is free, or belongs to a process that is alive   |
 //! | [`occupant`]  | which process listens at the address that a name had            |
+//! | [`retired`]   | whether a name has left the cluster for good                    |
 //! | [`list`]      | the list of all members                                         |
 //! | [`probes`]    | probes the links between this process and the other members     |
 //! | [`connectivity`] | which members get no work because their links fail           |
@@ -31,6 +32,7 @@ pub mod owners;
 pub mod placement;
 pub mod probes;
 pub mod register;
+pub mod retired;
 
 pub use active::{ActiveCoordinator, CoordinatorElection, CoordinatorWatch};
 pub use list::Members;

@@ -99,10 +99,7 @@ async fn check_others(set: &Set, pod: &Pod) -> anyhow::Result<()> {
             let client = http::HttpClient::new(&Default::default())?;
             let answer = http::check(&client, address, true).await;
             answer.with_context(|| {
-                format!(
-                    "{} allows no restart; see `holdfast ctl status`",
-                    other.name
-                )
+                format!("{} allows no restart; see `holdfast status`", other.name)
             })?;
         }
     }

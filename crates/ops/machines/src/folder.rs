@@ -1,6 +1,8 @@
 //! The operator's folder, from which the folders of the machines are made.
 
 use std::{
+    collections::BTreeMap,
+    ffi::OsString,
     fs::{self, File},
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
@@ -10,18 +12,24 @@ use anyhow::{Context, bail, ensure};
 use holdfast_storage_s3::Provider;
 use holdfast_tls::authority::{Authority, replace_file};
 use rand::distr::{Alphanumeric, SampleString};
+use tempfile::TempDir;
 use toml::{Table, Value};
 
 use crate::{
+    authorities::Trust,
     files::{self, INSTALLED},
-    inventory::{Inventory, Machine},
+    inventory::{Inventory, Machine, Pending},
 };
 
-const INVENTORY: &str = "cluster.toml";
+pub(crate) const INVENTORY: &str = "cluster.toml";
 /// The settings that all machines have in common. The operator may edit them.
 pub(crate) const SETTINGS: &str = "settings.toml";
 /// The folder with the files that every machine gets.
 pub(crate) const SHARED: &str = "shared";
+
+/// The first line of the common settings.
+pub(crate) const SETTINGS_HEADER: &str =
+    "# The settings of all machines. `holdfast cluster renew` installs changes.\n";
 
 /// What an operator chooses for a new cluster.
 #[derive(Debug)]
@@ -40,6 +48,54 @@ pub struct NewCluster {
     pub public_hosts: Vec<String>,
     /// The user as whom to install the machines over ssh.
     pub ssh_user: Option<String>,
+    /// A file with the root key. Without one, a new key is drawn.
+    pub root_key_file: Option<PathBuf>,
+    /// What the cluster begins with: a backup, or the store itself if that has a lost cluster's objects.
+    pub from: Option<String>,
+}
+
+impl NewCluster {
+    /// The first step by which the cluster gets its data, if it is not to be empty.
+    fn pending(&self) -> Option<Pending> {
+        let from = self.from.as_ref()?;
+        let is_store = from.trim_end_matches('/') == self.store.trim_end_matches('/');
+        Some(if is_store {
+            Pending::StartEtcd
+        } else {
+            Pending::Restore
+        })
+    }
+}
+
+/// A folder that is being made. It is deleted unless it is [kept](Self::keep).
+pub(crate) struct Draft(TempDir);
+
+impl Draft {
+    /// Creates an empty, private folder with its `shared/` beside `path`.
+    pub(crate) fn beside(path: &Path) -> anyhow::Result<Self> {
+        let absolute = std::path::absolute(path)?;
+        let dir = tempfile::Builder::new()
+            .permissions(PermissionsExt::from_mode(0o700))
+            .tempdir_in(absolute.parent().unwrap_or(&absolute))
+            .with_context(|| format!("cannot create {}", path.display()))?;
+        fs::create_dir(dir.path().join(SHARED))?;
+        Ok(Self(dir))
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        self.0.path()
+    }
+
+    /// Moves the finished `folder` to `path`, durably.
+    pub(crate) fn keep(self, folder: Folder, path: &Path) -> anyhow::Result<Folder> {
+        fs::rename(self.path(), path)
+            .with_context(|| format!("cannot create {}", path.display()))?;
+        File::open(path.join(".."))?.sync_all()?;
+        Ok(Folder {
+            path: path.to_owned(),
+            ..folder
+        })
+    }
 }
 
 /// The operator's folder, locked against other commands.
@@ -50,66 +106,69 @@ pub(crate) struct Folder {
 }
 
 impl Folder {
-    /// Creates the folder with those of all machines. It appears only when it is complete.
-    pub(crate) fn create(path: &Path, new: &NewCluster) -> anyhow::Result<Self> {
+    /// Drafts the folder of a new cluster for `path`, with those of all machines.
+    pub(crate) fn draft(path: &Path, new: &NewCluster) -> anyhow::Result<(Draft, Self)> {
         ensure!(
             !path.exists(),
             "{} exists: choose another --dir. To install the machines of that cluster again, run: holdfast cluster renew",
             path.display()
         );
         let inventory = first_inventory(new)?;
-        let absolute = std::path::absolute(path)?;
-        let parent = absolute.parent().unwrap_or(&absolute);
-        let draft = tempfile::Builder::new()
-            .permissions(PermissionsExt::from_mode(0o700))
-            .tempdir_in(parent)
-            .with_context(|| format!("cannot create {}", path.display()))?;
+        let draft = Draft::beside(path)?;
         let dir = draft.path();
         let shared = dir.join(SHARED);
-        fs::create_dir(&shared)?;
-        for name in ["ca", "peer-ca"] {
+        for name in Trust::ALL.map(Trust::stem) {
             Authority::open_or_create(dir, name, &format!("Holdfast {} {name}", inventory.id))?;
         }
         let password = Alphanumeric.sample_string(&mut rand::rng(), 32);
         write(&dir.join("root.token"), format!("root:{password}\n"))?;
         write(&shared.join("root-password"), password)?;
-        write(&shared.join("root.key"), rand::random::<[u8; 32]>())?;
+        let root_key = match &new.root_key_file {
+            Some(file) => read(file)?,
+            None => rand::random::<[u8; 32]>().to_vec(),
+        };
+        write(&shared.join("root.key"), root_key)?;
         if let Some(file) = &new.credentials_file {
             write(&shared.join("store-credentials"), read(file)?)?;
         }
-        write(
-            &dir.join(SETTINGS),
-            format!(
-                "# The settings of all machines. `holdfast cluster renew` installs changes.\n{}",
-                first_settings(new)?
-            ),
-        )?;
+        let settings = first_settings(new)?;
+        write(&dir.join(SETTINGS), format!("{SETTINGS_HEADER}{settings}"))?;
         write(&dir.join(INVENTORY), toml::to_string(&inventory)?)?;
-        let folder = Self::open(dir)?;
-        files::write_all(&folder)?;
-        fs::rename(dir, path)?;
-        File::open(parent)?.sync_all()?;
-        Ok(Self {
-            path: path.to_owned(),
-            ..folder
-        })
+        let mut folder = Self::open(dir)?;
+        files::write_all(&mut folder)?;
+        Ok((draft, folder))
+    }
+
+    /// Opens the folder of a cluster that is not in the middle of a recovery.
+    pub(crate) fn open_settled(path: &Path) -> anyhow::Result<Self> {
+        let folder = Self::open(path)?;
+        ensure!(
+            !folder.is_recovering(),
+            "a recovery of this cluster has not finished. Run: holdfast cluster recover"
+        );
+        Ok(folder)
+    }
+
+    /// Whether etcd is being replaced.
+    pub(crate) fn is_recovering(&self) -> bool {
+        matches!(
+            self.inventory.pending,
+            Some(Pending::StartEtcd | Pending::Bootstrap)
+        )
     }
 
     pub(crate) fn open(path: &Path) -> anyhow::Result<Self> {
         let file = path.join(INVENTORY);
         ensure!(
             file.is_file(),
-            "there is no {}: set --dir to the folder that `holdfast cluster init` wrote",
+            "there is no {}: set --dir to the folder that `holdfast cluster init` wrote. If that is lost, rebuild it from a machine: holdfast cluster fetch HOST --ssh USER",
             file.display()
         );
         let lock = File::open(path)?;
         lock.try_lock()
             .with_context(|| format!("another command uses {}", path.display()))?;
-        let inventory: Inventory =
-            toml::from_slice(&read(&file)?).with_context(|| file.display().to_string())?;
-        inventory
-            .validate()
-            .with_context(|| file.display().to_string())?;
+        let inventory =
+            Inventory::parse(&read(&file)?).with_context(|| file.display().to_string())?;
         Ok(Self {
             path: path.to_owned(),
             inventory,
@@ -117,11 +176,44 @@ impl Folder {
         })
     }
 
-    pub(crate) fn save(&self) -> anyhow::Result<()> {
+    /// Writes the inventory, with the next revision if anything in the folder has changed.
+    pub(crate) fn save(&mut self) -> anyhow::Result<()> {
+        self.update_revision()?;
         write(
             &self.path.join(INVENTORY),
             toml::to_string(&self.inventory)?,
         )
+    }
+
+    /// Raises the revision in memory if the folder would give the machines other files than before,
+    /// apart from their certificates.
+    pub(crate) fn update_revision(&mut self) -> anyhow::Result<()> {
+        let lasting = Inventory {
+            revision: 0,
+            digest: String::new(),
+            has_run: false,
+            ssh_user: None,
+            ..self.inventory.clone()
+        };
+        let mut hasher = blake3::Hasher::new();
+        hasher.update(toml::to_string(&lasting)?.as_bytes());
+        hasher.update(self.settings()?.to_string().as_bytes());
+        for (name, content) in files_in(&self.path.join(SHARED))? {
+            hasher.update(name.as_encoded_bytes());
+            hasher.update(blake3::hash(&content).as_bytes());
+        }
+        let digest = hasher.finalize().to_string();
+        if self.inventory.digest != digest {
+            self.inventory.digest = digest;
+            self.inventory.revision += 1;
+        }
+        Ok(())
+    }
+
+    /// The settings that all machines have in common.
+    pub(crate) fn settings(&self) -> anyhow::Result<Table> {
+        let file = self.path.join(SETTINGS);
+        toml::from_slice(&read(&file)?).with_context(|| file.display().to_string())
     }
 
     /// The folder with the files of one machine.
@@ -140,9 +232,8 @@ fn first_inventory(new: &NewCluster) -> anyhow::Result<Inventory> {
         id: format!("{:016x}", rand::random::<u64>()),
         ssh_user: new.ssh_user.clone(),
         public_hosts: new.public_hosts.clone(),
-        machines_named: 0,
-        has_run: false,
-        machines: Vec::new(),
+        pending: new.pending(),
+        ..Inventory::default()
     };
     for (index, host) in new.hosts.iter().enumerate() {
         let machine = inventory.add(host, new.zones.get(index).map(String::as_str), None)?;
@@ -243,6 +334,16 @@ pub(crate) fn set(
         rest,
         value,
     )
+}
+
+/// The names and contents of the files in a folder.
+pub(crate) fn files_in(dir: &Path) -> anyhow::Result<BTreeMap<OsString, Vec<u8>>> {
+    let mut files = BTreeMap::new();
+    for entry in fs::read_dir(dir).with_context(|| format!("cannot read {}", dir.display()))? {
+        let entry = entry?;
+        files.insert(entry.file_name(), read(&entry.path())?);
+    }
+    Ok(files)
 }
 
 pub(crate) fn read(file: &Path) -> anyhow::Result<Vec<u8>> {

@@ -1,12 +1,14 @@
 //! The machines of a cluster, as `cluster.toml` lists them.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     net::{IpAddr, Ipv6Addr},
 };
 
 use anyhow::{Context, ensure};
 use serde::{Deserialize, Serialize};
+
+use crate::authorities::{Stage, Trust};
 
 pub(crate) const PUBLIC_PORT: u16 = 19_530;
 pub(crate) const RPC_PORT: u16 = 19_531;
@@ -29,7 +31,6 @@ pub(crate) struct Machine {
     pub(crate) host: String,
     pub(crate) zone: String,
     pub(crate) has_etcd: bool,
-
     /// Whether the command that adds this machine has yet to finish.
     pub(crate) is_joining: bool,
 }
@@ -61,8 +62,39 @@ impl Machine {
     }
 }
 
-/// The content of `cluster.toml`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// The machines as a phrase, such as `node-1 (10.0.0.1), node-2 (10.0.0.2)`.
+pub(crate) fn describe(machines: &[Machine]) -> String {
+    let names = machines
+        .iter()
+        .map(|it| format!("{} ({})", it.name, it.host));
+    Vec::from_iter(names).join(", ")
+}
+
+/// The number in the name of a machine. `None` for a name that these commands have not given.
+pub(crate) fn number_of(name: &str) -> Option<u32> {
+    name.strip_prefix("node-")?.parse().ok()
+}
+
+/// The host in the result of [`Machine::address`].
+pub(crate) fn host_of(address: &str) -> &str {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    host.trim_start_matches('[').trim_end_matches(']')
+}
+
+/// The next step of a recovery that has not finished.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Pending {
+    /// The machines start an empty etcd, and no node runs.
+    StartEtcd,
+    /// The metadata are bootstrapped from the store.
+    Bootstrap,
+    /// A new cluster restores a backup.
+    Restore,
+}
+
+/// The content of `cluster.toml`. The cluster and each machine keep a copy.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Inventory {
     /// A random text that tells this cluster's files from those of another.
@@ -75,10 +107,37 @@ pub(crate) struct Inventory {
     pub(crate) machines_named: u32,
     /// Whether etcd was seen to run, so that no member may found it again.
     pub(crate) has_run: bool,
+    /// Counts the changes of the folder, so that an older copy can be told from a newer one.
+    #[serde(default)]
+    pub(crate) revision: u64,
+    /// A hash of what the folder had at this revision.
+    #[serde(default)]
+    pub(crate) digest: String,
+    /// How often etcd was replaced by an empty one. Each has its own data directory.
+    #[serde(default)]
+    pub(crate) recoveries: u32,
+    pub(crate) pending: Option<Pending>,
+    /// The authorities that are being replaced.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) new_authorities: BTreeMap<Trust, Stage>,
     pub(crate) machines: Vec<Machine>,
 }
 
 impl Inventory {
+    /// Reads and checks the text of `cluster.toml`.
+    pub(crate) fn parse(text: &[u8]) -> anyhow::Result<Self> {
+        let inventory: Self = toml::from_slice(text)?;
+        ensure!(!inventory.machines.is_empty(), "it has no machines");
+        inventory.validate()?;
+        Ok(inventory)
+    }
+
+    /// The names of the machines that have left.
+    pub(crate) fn retired(&self) -> impl Iterator<Item = String> {
+        let names = (1..=self.machines_named).map(|number| format!("node-{number}"));
+        names.filter(|name| self.machines.iter().all(|it| it.name != *name))
+    }
+
     /// Finds a machine by its name, or the oldest machine with this host.
     pub(crate) fn find(&self, wanted: &str) -> anyhow::Result<Machine> {
         let found = self
@@ -86,14 +145,9 @@ impl Inventory {
             .iter()
             .find(|it| it.name == wanted || it.host == wanted);
         found.cloned().with_context(|| {
-            let known: Vec<String> = self
-                .machines
-                .iter()
-                .map(|it| format!("{} ({})", it.name, it.host))
-                .collect();
             format!(
                 "there is no machine {wanted:?}: the cluster has {}",
-                known.join(", ")
+                describe(&self.machines)
             )
         })
     }
@@ -151,6 +205,11 @@ impl Inventory {
         if let Some(listed) = self.machines.iter_mut().find(|it| it.name == machine.name) {
             *listed = machine;
         }
+    }
+
+    /// Takes a machine out of the list.
+    pub(crate) fn remove(&mut self, name: &str) {
+        self.machines.retain(|it| it.name != name);
     }
 
     /// Whether the machines, less the one named `without`, survive the loss of a zone.

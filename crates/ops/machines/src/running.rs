@@ -1,67 +1,121 @@
 //! The steps that change a running cluster and its etcd. Each can be repeated, and fails while it has to wait.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
-use anyhow::{Context, ensure};
-use holdfast_admin::{ClusterClient, http, wal};
+use anyhow::{Context, anyhow, ensure};
+use futures::future::join_all;
+use holdfast_admin::{ClusterClient, http, verdict::Verdict, wal};
 use holdfast_members::Members;
-use holdfast_meta_etcd::{EtcdMember, EtcdStore};
+use holdfast_meta::{MetaStore, keys::TIMELINE};
+use holdfast_meta_etcd::{EtcdMember, EtcdStore, health::MemberState};
 use holdfast_proto::admin::DrainNode;
 use holdfast_settings::Config;
-use holdfast_tls::authority::{Authority, Use};
-use tokio::{net::TcpStream, time::timeout};
+use holdfast_tls::authority::Use;
+use tempfile::TempDir;
 
 use crate::{
-    folder::{Folder, SETTINGS, read},
-    inventory::{ETCD_CLIENT_PORT, ETCD_PEER_PORT, HTTP_PORT, Machine},
+    authorities::Trust,
+    folder::{Folder, SETTINGS, read, write},
+    inventory::{ETCD_PEER_PORT, HTTP_PORT, Machine},
 };
 
-/// A machine that accepts no connection within this time counts as lost.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The files of the certificate with which the commands connect.
+pub(crate) const OPERATOR_FILES: [&str; 2] = ["operator.pem", "operator.key"];
 
 /// The connections to a running cluster.
 pub(crate) struct RunningCluster {
-    etcd: Arc<EtcdStore>,
+    pub(crate) etcd: Arc<EtcdStore>,
     client: ClusterClient,
+    /// The folder with [`OPERATOR_FILES`], which each new connection reads.
+    certificate: TempDir,
 }
 
 impl RunningCluster {
-    /// Connects with a new certificate from the cluster's authority, so that no password is needed.
+    /// Connects with a new certificate from the cluster's authority, so that no password is needed. A
+    /// folder without the authority's key connects with the certificate that it has.
     pub(crate) async fn connect(folder: &Folder) -> anyhow::Result<Self> {
-        Self::issue_certificate(folder)?;
-        Self::connect_as_operator(folder).await
-    }
-
-    /// Writes the operator's client certificate into the folder.
-    pub(crate) fn issue_certificate(folder: &Folder) -> anyhow::Result<()> {
-        let dir = &folder.path;
-        Authority::open(dir, "peer-ca")?.issue(dir, "operator", Use::Client, &[])?;
-        Ok(())
-    }
-
-    /// Connects with the certificate that [`Self::issue_certificate`] has written.
-    pub(crate) async fn connect_as_operator(folder: &Folder) -> anyhow::Result<Self> {
-        let dir = &folder.path;
-        let mut config = Config::default();
-        let common: toml::Table =
-            toml::from_slice(&read(&dir.join(SETTINGS))?).context(SETTINGS)?;
-        if let Some(prefix) = common
-            .get("etcd")
-            .and_then(|etcd| etcd.get("prefix")?.as_str())
-        {
-            prefix.clone_into(&mut config.etcd.prefix);
+        let certificate = tempfile::tempdir()?;
+        let own = certificate.path();
+        if let Some(signer) = folder.signer(Trust::Peers)? {
+            signer.issue(own, "operator", Use::Client, &[])?;
+        } else {
+            for name in OPERATOR_FILES {
+                write(&own.join(name), read(&folder.path.join(name))?)?;
+            }
         }
-        config.tls.ca_file = dir.join("ca.pem");
-        config.peer_tls.ca_file = dir.join("peer-ca.pem");
-        config.peer_tls.cert_file = dir.join("operator.pem");
-        config.peer_tls.key_file = dir.join("operator.key");
+        let mut config = Config::default();
+        if let Some(etcd) = folder.settings()?.remove("etcd") {
+            config.etcd = etcd.try_into().context(SETTINGS)?;
+        }
+        config.tls.ca_file = folder.path.join("ca.pem");
+        config.peer_tls.ca_file = folder.path.join("peer-ca.pem");
+        config.peer_tls.cert_file = own.join("operator.pem");
+        config.peer_tls.key_file = own.join("operator.key");
         config.etcd.endpoints = folder.inventory.etcd_endpoints();
         config.etcd.tls.ca_file = Some(config.peer_tls.ca_file.clone());
         config.etcd.tls.cert_file = Some(config.peer_tls.cert_file.clone());
         config.etcd.tls.key_file = Some(config.peer_tls.key_file.clone());
         let etcd = Arc::new(EtcdStore::connect(config.etcd.clone()).await?);
         let client = ClusterClient::new(etcd.clone(), &config)?;
-        Ok(Self { etcd, client })
+        Ok(Self {
+            etcd,
+            client,
+            certificate,
+        })
+    }
+
+    /// Writes the certificate of this connection into the folder, for the operator's own tools.
+    pub(crate) fn save_certificate(&self, folder: &Folder) -> anyhow::Result<()> {
+        for name in OPERATOR_FILES {
+            let content = read(&self.certificate.path().join(name))?;
+            write(&folder.path.join(name), content)?;
+        }
+        Ok(())
+    }
+
+    /// Those of the machines whose member of etcd is in this state.
+    pub(crate) async fn with_etcd_state(
+        &self,
+        machines: &[Machine],
+        state: MemberState,
+    ) -> anyhow::Result<Vec<Machine>> {
+        let members = self
+            .etcd
+            .health()
+            .await
+            .map_err(|it| anyhow!("etcd: {it}"))?;
+        let has_state = |machine: &&Machine| {
+            let mut members = members.iter();
+            members.any(|it| it.name == machine.name && it.state == state)
+        };
+        Ok(machines.iter().filter(has_state).cloned().collect())
+    }
+
+    /// Fails while a member of a new etcd has not started.
+    pub(crate) async fn check_etcd_has_started(&self) -> anyhow::Result<()> {
+        let members = self
+            .etcd
+            .health()
+            .await
+            .map_err(|it| anyhow!("etcd: {it}"))?;
+        let missing = members.iter().find(|it| it.state != MemberState::Ok);
+        missing.map_or(Ok(()), |it| {
+            Err(anyhow!(
+                "{} does not answer: see `journalctl -u holdfast-etcd` there",
+                it.name
+            ))
+        })
+    }
+
+    /// Whether a bootstrap has written to this etcd, so that no node takes it for that of a new cluster.
+    pub(crate) async fn has_bootstrap_begun(&self) -> anyhow::Result<bool> {
+        Ok(self.etcd.get(TIMELINE).await?.is_some())
+    }
+
+    /// Asks the node of a machine for the verdict.
+    pub(crate) async fn verdict(&self, machine: &Machine) -> anyhow::Result<Verdict> {
+        let client = self.client.status_client().await?;
+        Verdict::ask(client, &machine.address(HTTP_PORT)).await
     }
 
     async fn etcd_member(&self, machine: &Machine) -> anyhow::Result<Option<EtcdMember>> {
@@ -105,18 +159,27 @@ impl RunningCluster {
         Ok(())
     }
 
-    /// Whether the Holdfast process of a machine has a session with etcd.
-    pub(crate) async fn is_member(&self, machine: &Machine) -> anyhow::Result<bool> {
-        Ok(Members::read(&*self.etcd)
-            .await?
-            .iter()
-            .any(|member| *member.node == machine.name))
+    /// The number that tells the running process of a machine from earlier ones. `None` if the machine has
+    /// no session with etcd.
+    pub(crate) async fn incarnation(&self, machine: &Machine) -> anyhow::Result<Option<u64>> {
+        let members = Members::read(&*self.etcd).await?;
+        let found = members.iter().find(|it| *it.node == machine.name);
+        Ok(found.map(|it| it.incarnation))
     }
 
     /// Fails with the reason unless a machine is ready for clients.
     pub(crate) async fn check_ready(&self, machine: &Machine) -> anyhow::Result<()> {
+        self.check_health(machine, false).await
+    }
+
+    /// Fails with the reason unless a machine is ready, and knows no reason why another must not restart.
+    pub(crate) async fn check_ready_for_restart(&self, machine: &Machine) -> anyhow::Result<()> {
+        self.check_health(machine, true).await
+    }
+
+    async fn check_health(&self, machine: &Machine, for_restart: bool) -> anyhow::Result<()> {
         let client = self.client.status_client().await?;
-        let answer = http::check(&client, machine.address(HTTP_PORT), false).await;
+        let answer = http::check(&client, machine.address(HTTP_PORT), for_restart).await;
         answer
             .map(drop)
             .with_context(|| format!("see `journalctl -u holdfast` on {}", machine.host))
@@ -149,8 +212,15 @@ fn drain_of(machine: &Machine) -> DrainNode {
     }
 }
 
-/// Whether anything listens at the port of a machine's etcd member.
-pub(crate) async fn etcd_listens(machine: &Machine) -> bool {
-    let connecting = TcpStream::connect(machine.address(ETCD_CLIENT_PORT));
-    machine.has_etcd && matches!(timeout(CONNECT_TIMEOUT, connecting).await, Ok(Ok(_)))
+/// Those of the machines whose node does not answer at all. A hung machine accepts connections, so
+/// that would prove nothing.
+pub(crate) async fn silent_machines(machines: &[Machine]) -> Vec<Machine> {
+    let answers = join_all(
+        machines
+            .iter()
+            .map(|it| http::answers(it.address(HTTP_PORT))),
+    )
+    .await;
+    let silent = machines.iter().zip(answers).filter(|(_, answers)| !answers);
+    silent.map(|(machine, _)| machine.clone()).collect()
 }

@@ -1,110 +1,197 @@
-//! Installs and stops machines over ssh. Without a user for that, it tells the operator what to run.
+//! Runs scripts on machines over ssh. Without a user for that, it tells the operator what to run.
 
-use std::process::Stdio;
+use std::{
+    path::Path,
+    process::{Output, Stdio},
+};
 
 use anyhow::{Context, ensure};
+use holdfast_types::shell::operand;
 use tokio::{io::AsyncWriteExt, process::Command};
 
-use crate::{Say, files::INSTALLED, folder::Folder, inventory::Machine};
+use crate::{
+    Say,
+    files::{self, INSTALLED},
+    folder::{Folder, INVENTORY},
+    inventory::{Inventory, Machine},
+};
 
-/// Unpacks a machine's folder from standard input, and runs its script.
-const INSTALL: &str = "d=$(mktemp -d) || exit; mkdir $d/new && tar -xm --no-same-owner -C $d/new && sh $d/new/install; code=$?; rm -r $d; exit $code";
+/// Where a machine keeps root keys that it no longer uses. They may be the last copies.
+pub(crate) const KEPT_KEYS: &str = "/etc/holdfast/former-keys";
 
-/// Copies a machine's folder to it, and starts its services unless they run.
+/// Which services an installation starts.
+#[derive(Clone, Copy)]
+pub(crate) enum Services {
+    /// Those that do not run. The others go on as they are.
+    All,
+    /// etcd is restarted, and Holdfast is stopped until the next installation.
+    OnlyEtcd,
+    /// Both are restarted.
+    Restarted,
+}
+
+/// Copies a machine's folder to it, and runs its script.
 pub(crate) async fn install(
     folder: &Folder,
     machine: &Machine,
+    services: Services,
     say: Say<'_>,
 ) -> anyhow::Result<()> {
     let Machine { name, host, .. } = machine;
     let dir = folder.of(machine);
+    let flag = match services {
+        Services::All => "",
+        Services::OnlyEtcd => " --only-etcd",
+        Services::Restarted => " --restart",
+    };
     let Some(user) = &folder.inventory.ssh_user else {
         say(&format!(
-            "to do: copy {} to {host}, and run there as root: sh {name}/install",
+            "to do: copy {} to {host}, and run there as root: sh {name}/install{flag}",
             dir.display()
         ));
         return Ok(());
     };
     say(&format!("installing {name} on {host}"));
-    let packed = Command::new("tar")
-        .args(["-cf", "-", "."])
-        .current_dir(dir)
-        .output()
-        .await
-        .context("cannot run tar")?;
-    ensure!(
-        packed.status.success(),
-        "tar: {}",
-        String::from_utf8_lossy(&packed.stderr).trim()
+    let script = format!(
+        "d=$(mktemp -d) || exit; mkdir $d/new && tar -xm --no-same-owner -C $d/new && sh $d/new/install{flag}; code=$?; rm -r $d; exit $code"
     );
-    for line in run_as_root(user, host, INSTALL, &packed.stdout)
-        .await?
-        .lines()
-    {
+    let output = run_as_root(user, host, &script, &pack(&dir).await?).await?;
+    for line in String::from_utf8_lossy(&output).lines() {
         say(&format!("{name}: {line}"));
     }
     Ok(())
 }
 
-/// Stops a machine's services for good, and deletes its keys. Its data stay.
+/// Stops a machine's services for good, and deletes its files except for root keys. Its data stay.
 pub(crate) async fn uninstall(
     folder: &Folder,
     machine: &Machine,
     say: Say<'_>,
 ) -> anyhow::Result<()> {
-    let Machine { name, host, .. } = machine;
     let etcd = if machine.has_etcd {
         " holdfast-etcd.service"
     } else {
         ""
     };
-    let script =
-        format!("systemctl disable --quiet --now holdfast.service{etcd} && rm -r {INSTALLED}");
-    let Some(user) = &folder.inventory.ssh_user else {
-        say(&format!("to do: run on {host} as root: {script}"));
-        return Ok(());
-    };
-    say(&format!("stopping {name} on {host}"));
     // The address may have been given to another machine.
-    let guard = format!(
-        "grep -qxF \"{}\" {INSTALLED}/identity || exit 0",
-        folder.inventory.identity(machine)
-    );
-    run_as_root(user, host, &format!("{guard}; {script}"), &[])
+    let identity = folder.inventory.identity(machine);
+    let script = [
+        format!("(grep -qxF \"{identity}\" {INSTALLED}/identity || exit 0"),
+        format!("set -e; systemctl disable --quiet --now holdfast.service{etcd}"),
+        format!("cd {INSTALLED}; rm -f peer.key server.key"),
+        format!("mkdir -p -m 700 {KEPT_KEYS}; mv --backup=numbered *.key* {KEPT_KEYS}"),
+        format!("rm -r {INSTALLED})"),
+    ];
+    if folder.inventory.ssh_user.is_some() {
+        say(&format!("stopping {} on {}", machine.name, machine.host));
+    }
+    run(folder, machine, &script.join("; "), say)
         .await
         .map(drop)
 }
 
-/// Runs a shell script, which must have no single quote, and returns its output.
-async fn run_as_root(user: &str, host: &str, script: &str, input: &[u8]) -> anyhow::Result<String> {
+/// Runs a script on a machine, and returns its output. That is empty if the operator runs it.
+pub(crate) async fn run(
+    folder: &Folder,
+    machine: &Machine,
+    script: &str,
+    say: Say<'_>,
+) -> anyhow::Result<String> {
+    let host = &machine.host;
+    let Some(user) = &folder.inventory.ssh_user else {
+        say(&format!("to do: run on {host} as root: {script}"));
+        return Ok(String::new());
+    };
+    let output = run_as_root(user, host, script, &[]).await?;
+    Ok(String::from_utf8_lossy(&output).into_owned())
+}
+
+/// The inventory that a machine was last installed with. `None` if it has none, or ssh can't read it.
+pub(crate) async fn installed_inventory(folder: &Folder, machine: &Machine) -> Option<Inventory> {
+    let user = folder.inventory.ssh_user.as_ref()?;
+    let script = format!("cat {INSTALLED}/{INVENTORY}");
+    let text = run_as_root(user, &machine.host, &script, &[]).await.ok()?;
+    Inventory::parse(&text).ok()
+}
+
+/// Copies the installed files of the machine at `host` into `dir`.
+pub(crate) async fn download(user: &str, host: &str, dir: &Path) -> anyhow::Result<()> {
+    let script = format!("tar -cf - -C {INSTALLED} .");
+    let packed = run_as_root(user, host, &script, &[]).await?;
+    let mut tar = Command::new("tar");
+    tar.args(["-xf", "-", "--no-same-owner"]).current_dir(dir);
+    succeeded("tar", output_of(&mut tar, &packed).await?).map(drop)
+}
+
+/// What `holdfast bootstrap --dry-run` says with these flags and the folder's settings, and whether it has
+/// succeeded. It runs at `host`, because the operator's computer may not reach the bucket.
+pub(crate) async fn plan_bootstrap(
+    folder: &Folder,
+    user: &str,
+    host: &str,
+    flags: &str,
+) -> anyhow::Result<(String, bool)> {
+    let dir = tempfile::tempdir()?;
+    files::write_settings(folder, &folder.inventory.machines[0], dir.path())?;
+    let script = format!(
+        "d=$(mktemp -d) || exit; tar --extract --no-same-owner -C $d && sed -i \"s|{INSTALLED}|$d|g\" $d/holdfast.toml && (cd $d && holdfast bootstrap --dry-run --config holdfast.toml {flags} 2>&1); code=$?; rm -r $d; exit $code"
+    );
+    let output = output_of(&mut ssh(user, host, &script), &pack(dir.path()).await?).await?;
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    // Any other failure is that of ssh or of the script.
+    if output.status.code() == Some(1) && !text.is_empty() {
+        return Ok((text, false));
+    }
+    succeeded(&format!("{user}@{host}"), output).map(|_| (text, true))
+}
+
+/// Runs a shell script, and returns its output.
+pub(crate) async fn run_as_root(
+    user: &str,
+    host: &str,
+    script: &str,
+    input: &[u8],
+) -> anyhow::Result<Vec<u8>> {
+    let output = output_of(&mut ssh(user, host, script), input).await?;
+    succeeded(&format!("{user}@{host}"), output)
+}
+
+fn ssh(user: &str, host: &str, script: &str) -> Command {
     let sudo = if user == "root" { "" } else { "sudo -n " };
-    let mut ssh = Command::new("ssh")
-        .args([
-            "-o",
-            "ConnectTimeout=10",
-            "-o",
-            "ServerAliveInterval=10",
-            "-l",
-            user,
-            "--",
-            host,
-        ])
-        .arg(format!("{sudo}sh -c '{script}'"))
+    let mut ssh = Command::new("ssh");
+    ssh.args(["-o", "ConnectTimeout=10", "-o", "ServerAliveInterval=10"])
+        .args(["-l", user, "--", host])
+        .arg(format!("{sudo}sh -c {}", operand(script)));
+    ssh
+}
+
+async fn pack(dir: &Path) -> anyhow::Result<Vec<u8>> {
+    let mut tar = Command::new("tar");
+    tar.args(["-cf", "-", "."]).current_dir(dir);
+    succeeded("tar", output_of(&mut tar, &[]).await?)
+}
+
+async fn output_of(command: &mut Command, input: &[u8]) -> anyhow::Result<Output> {
+    let program = command.as_std().get_program().display().to_string();
+    let mut child = command
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .kill_on_drop(true)
         .spawn()
-        .context("cannot run ssh")?;
-    let mut stdin = ssh.stdin.take().context("ssh has no input")?;
-    // If ssh does not take all input, its exit code and its message say why.
+        .with_context(|| format!("cannot run {program}"))?;
+    let mut stdin = child.stdin.take().context("the command has no input")?;
+    // If the command does not take all input, its exit code and its message say why.
     let sending = async move { drop(stdin.write_all(input).await) };
-    let ((), output) = tokio::join!(sending, ssh.wait_with_output());
-    let output = output?;
+    let ((), output) = tokio::join!(sending, child.wait_with_output());
+    Ok(output?)
+}
+
+fn succeeded(who: &str, output: Output) -> anyhow::Result<Vec<u8>> {
     ensure!(
         output.status.success(),
-        "{user}@{host}: {}",
+        "{who}: {}",
         String::from_utf8_lossy(&output.stderr).trim()
     );
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    Ok(output.stdout)
 }

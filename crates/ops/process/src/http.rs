@@ -18,6 +18,7 @@ use axum::{
     middleware,
     routing::get,
 };
+use futures::future::BoxFuture;
 use holdfast_access::{Gate, credentials::HEADER_BYTES_MAX};
 use holdfast_admin::bundle::Diagnostics;
 use holdfast_admin::{
@@ -53,6 +54,8 @@ const METRICS_UPKEEP: Duration = Duration::from_secs(5);
 
 /// Lists current problems, one per line.
 type ListProblems = Box<dyn Fn() -> Vec<String> + Send + Sync>;
+/// Like [`ListProblems`], for problems that other servers must be asked about.
+type AskForProblems = Box<dyn Fn() -> BoxFuture<'static, Vec<String>> + Send + Sync>;
 
 /// The phase that a process is in.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -89,7 +92,7 @@ pub struct Endpoints {
     /// What the roles wait for before they start, such as the seeding of this site.
     pub starting: watch::Sender<Option<String>>,
     missing: Arc<OnceLock<ListProblems>>,
-    restart_blockers: Arc<OnceLock<ListProblems>>,
+    restart_blockers: Arc<OnceLock<AskForProblems>>,
     warnings: Arc<OnceLock<ListProblems>>,
     reporter: Arc<OnceLock<Reporter>>,
     pub(crate) api: Api,
@@ -162,7 +165,10 @@ impl Endpoints {
 
     /// Sets the source of reasons why no other process should restart, although this one is ready.
     /// Only the first call counts.
-    pub fn set_restart_blockers(&self, list: impl Fn() -> Vec<String> + Send + Sync + 'static) {
+    pub fn set_restart_blockers(
+        &self,
+        list: impl Fn() -> BoxFuture<'static, Vec<String>> + Send + Sync + 'static,
+    ) {
         self.restart_blockers.get_or_init(|| Box::new(list));
     }
 
@@ -290,7 +296,7 @@ async fn ready(
     Query(query): Query<ReadyQuery>,
     Extension(visitor): Extension<Visitor>,
 ) -> (StatusCode, String) {
-    let (status, answer) = readiness(&endpoints, &query);
+    let (status, answer) = readiness(&endpoints, &query).await;
     if visitor.sees_status() {
         return (status, answer);
     }
@@ -301,7 +307,7 @@ async fn ready(
     (status, short.to_owned())
 }
 
-fn readiness(endpoints: &Endpoints, query: &ReadyQuery) -> (StatusCode, String) {
+async fn readiness(endpoints: &Endpoints, query: &ReadyQuery) -> (StatusCode, String) {
     let readiness = *endpoints.readiness.borrow();
     let mut answer = readiness.answer().to_owned();
     if let Some(metadata_problem) = &*endpoints.metadata_problem.borrow() {
@@ -314,14 +320,11 @@ fn readiness(endpoints: &Endpoints, query: &ReadyQuery) -> (StatusCode, String) 
         return (StatusCode::SERVICE_UNAVAILABLE, answer);
     }
     let mut missing = endpoints.missing();
-    if missing.is_empty() && query.restart {
-        missing.extend(
-            endpoints
-                .restart_blockers
-                .get()
-                .iter()
-                .flat_map(|list| list()),
-        );
+    if missing.is_empty()
+        && query.restart
+        && let Some(blockers) = endpoints.restart_blockers.get()
+    {
+        missing = blockers().await;
     }
     if !missing.is_empty() {
         let answer = format!("not ready: {}\n", missing.join("; "));

@@ -13,7 +13,7 @@ use holdfast_log_node::{
 use holdfast_members::occupant::{Occupant, who_listens};
 use holdfast_meta::{MetaError, MetaStore};
 use holdfast_meta_etcd::EtcdStore;
-use holdfast_quorum_wal::{TcpConnect, survey::ask_node};
+use holdfast_quorum_wal::{Registry, TcpConnect, survey::ask_node};
 use holdfast_recovery::last_change;
 use holdfast_runtime::Shutdown;
 use holdfast_settings::Config;
@@ -162,6 +162,32 @@ fn run_maintenance(maintenance: Maintenance, shutdown: &Shutdown) -> anyhow::Res
         .context("cannot start the thread for log-node maintenance")?;
     drop(shutdown.spawn(ended));
     Ok(())
+}
+
+/// Creates `log_objects.dir` for a new cluster. Once there is a log, a missing folder means that its
+/// file system is not mounted, and an empty one would hide the log segments.
+///
+/// # Errors
+/// etcd fails, or the folder can't be created.
+pub async fn create_shared_folder(etcd: &Arc<EtcdStore>, config: &Config) -> anyhow::Result<()> {
+    let folder = &config.log_objects.dir;
+    if folder.as_os_str().is_empty() || folder.exists() {
+        return Ok(());
+    }
+    let registry = Registry::new(Arc::clone(etcd) as Arc<dyn MetaStore>);
+    let (logs, damaged) = registry.readable_logs().await.context("etcd")?;
+    if !logs.is_empty() || !damaged.is_empty() {
+        return Ok(());
+    }
+    let creating = || {
+        match std::fs::create_dir(folder) {
+            // Another node has created it meanwhile.
+            Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {}
+            created => created?,
+        }
+        std::fs::File::open(folder.join(".."))?.sync_all()
+    };
+    creating().with_context(|| format!("log_objects.dir: cannot create {}", folder.display()))
 }
 
 /// Refuses an unspecified address such as 0.0.0.0: a process that received it would connect to

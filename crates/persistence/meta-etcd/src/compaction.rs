@@ -291,21 +291,15 @@ impl EtcdStore {
 }
 
 /// The database size of each member that answers.
-async fn database_sizes(members: &Members) -> Vec<(&str, DatabaseSize)> {
+async fn database_sizes(members: &Members) -> Vec<(String, DatabaseSize)> {
     let options = members.options();
     let mut sizes = Vec::new();
-    for (at, address) in options.endpoints.iter().enumerate() {
-        let Ok(member) = members.client_at(at).await else {
-            continue;
-        };
+    for (address, member) in members.clients().await {
         let mut client = member.client.maintenance_client();
         if let Ok(Ok(status)) =
             timeout(member.patience(options.read_timeout), client.status()).await
         {
-            sizes.push((
-                address.as_str(),
-                DatabaseSize::of(&status, options.quota_bytes),
-            ));
+            sizes.push((address, DatabaseSize::of(&status, options.quota_bytes)));
         }
     }
     sizes

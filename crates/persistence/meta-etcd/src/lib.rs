@@ -16,6 +16,7 @@
 //! | [`store`]       | the [`EtcdStore`]                                                   |
 //! | `session`       | sessions as leases                                                  |
 //! | `compaction`    | compacts old history, and warns before etcd is full                 |
+//! | [`health`]      | which members etcd has now, and which of them work                  |
 //! | `membership`    | adds, replaces and removes etcd members                             |
 //! | `testing`       | real members on this machine (feature `testing`)                    |
 
@@ -23,6 +24,7 @@ mod certificates;
 mod compaction;
 mod connector;
 mod fault;
+pub mod health;
 pub mod history;
 mod keyspace;
 mod link;

@@ -13,13 +13,13 @@ use std::{
     fmt,
     future::Future,
     sync::{
-        Arc, PoisonError,
+        Arc, PoisonError, RwLock,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
-use etcd_client::{Client, Error, GetOptions};
+use etcd_client::{Client, Error, GetOptions, ResponseHeader};
 use futures::future::{Either, select};
 use holdfast_meta::MetaError;
 use holdfast_runtime::Backoff;
@@ -31,6 +31,7 @@ use crate::{
     Options,
     connector::Connector,
     fault::Fault,
+    health::Health,
     history::History,
     link::{Connection, Link, SLACK_MAX},
     metrics,
@@ -60,14 +61,20 @@ pub(crate) enum Repeatable {
 /// All members of the etcd cluster.
 #[derive(Debug)]
 pub(crate) struct Members {
-    all: Vec<Member>,
+    /// The members in the settings, followed by those that were learned from etcd.
+    all: RwLock<Arc<[Arc<Member>]>>,
     preferred: AtomicUsize,
+    /// Whether the settings are known to have an address that a member advertises.
+    is_direct: AtomicBool,
+    /// The last result of [`crate::health`], and its time.
+    pub(crate) last_health: tokio::sync::Mutex<Option<(Instant, Health)>>,
     connector: Arc<Connector>,
     /// The addresses of all members, for messages.
     name: String,
 }
 
-struct Member {
+/// One address of etcd.
+pub(crate) struct Member {
     address: String,
     link: Link,
     /// Whether the last attempt failed, so that a failure is logged once.
@@ -80,6 +87,7 @@ struct Member {
 pub(crate) struct MemberClient {
     pub(crate) client: Arc<Client>,
     connection: Arc<Connection>,
+    member: Arc<Member>,
     at: usize,
     /// The member's factor on time limits, and the time, when this client was handed out.
     slack: u32,
@@ -102,6 +110,26 @@ impl MemberClient {
             Probe::start(Arc::clone(&self.client), options)
         })
     }
+}
+
+impl Member {
+    fn new(connector: &Arc<Connector>, address: &str, endpoint: Endpoint) -> Arc<Self> {
+        Arc::new(Self {
+            address: address.to_owned(),
+            link: Link::new(Arc::clone(connector), endpoint),
+            failing: AtomicBool::new(false),
+            last_answer: std::sync::Mutex::default(),
+        })
+    }
+}
+
+fn endpoint(address: &str, options: &Options) -> Result<Endpoint, MetaError> {
+    let endpoint = Endpoint::from_shared(address.to_owned());
+    Ok(endpoint
+        .map_err(|error| MetaError::Refused(format!("{address}: {error}")))?
+        .http2_keep_alive_interval(KEEP_ALIVE)
+        .keep_alive_timeout(options.read_timeout * SLACK_MAX)
+        .keep_alive_while_idle(true))
 }
 
 impl fmt::Debug for Member {
@@ -139,23 +167,15 @@ impl Members {
         let options = &connector.options;
         let mut all = Vec::new();
         for address in &options.endpoints {
-            let wrong = |e: &dyn fmt::Display| MetaError::Refused(format!("{address}: {e}"));
-            let endpoint = Endpoint::from_shared(address.clone())
-                .map_err(|e| wrong(&e))?
-                .http2_keep_alive_interval(KEEP_ALIVE)
-                .keep_alive_timeout(options.read_timeout * SLACK_MAX)
-                .keep_alive_while_idle(true);
+            let endpoint = endpoint(address, options)?;
             drop(connector.certificates.apply(&endpoint).await?);
-            all.push(Member {
-                address: address.clone(),
-                link: Link::new(Arc::clone(&connector), endpoint),
-                failing: AtomicBool::new(false),
-                last_answer: std::sync::Mutex::default(),
-            });
+            all.push(Member::new(&connector, address, endpoint));
         }
         Ok(Self {
-            all,
+            all: RwLock::new(all.into()),
             preferred: AtomicUsize::new(0),
+            is_direct: AtomicBool::new(false),
+            last_health: tokio::sync::Mutex::default(),
             name: format!("etcd at {}", options.endpoints.join(", ")),
             connector,
         })
@@ -164,6 +184,72 @@ impl Members {
     /// The addresses of all members, for messages.
     pub(crate) fn name(&self) -> &str {
         &self.name
+    }
+
+    /// The addresses that are in use now.
+    pub(crate) fn all(&self) -> Arc<[Arc<Member>]> {
+        Arc::clone(&self.all.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// The member at this position. The list may have become shorter since the position was chosen.
+    fn member(&self, at: usize) -> Arc<Member> {
+        let all = self.all();
+        Arc::clone(&all[at % all.len()])
+    }
+
+    /// Uses the addresses that the members advertise, besides those in the settings, and returns true.
+    /// If the settings have none of them, they lead through a proxy that must not be bypassed: nothing
+    /// is learned then.
+    pub(crate) fn learn<'a>(&self, advertised: impl Iterator<Item = &'a String>) -> bool {
+        let options = self.options();
+        let is_configured = |address: &&String| {
+            let mut configured = options.endpoints.iter();
+            configured.any(|it| it.trim_end_matches('/') == address.trim_end_matches('/'))
+        };
+        let (configured, mut others): (Vec<_>, Vec<_>) = advertised.partition(is_configured);
+        self.is_direct
+            .fetch_or(!configured.is_empty(), Ordering::Relaxed);
+        if !self.is_direct.load(Ordering::Relaxed) {
+            return false;
+        }
+        // A member may also listen without TLS, which the settings have not asked for.
+        others.retain(|it| it.starts_with("https://") == options.tls.ca_file.is_some());
+        let mut all = self.all.write().unwrap_or_else(PoisonError::into_inner);
+        let (from_settings, learned) = all.split_at(options.endpoints.len());
+        let mut next = from_settings.to_vec();
+        for address in others {
+            if let Some(known) = learned.iter().find(|it| it.address == *address) {
+                next.push(Arc::clone(known));
+            } else if let Ok(endpoint) = endpoint(address, options) {
+                tracing::info!(member = address, "etcd has another member");
+                next.push(Member::new(&self.connector, address, endpoint));
+            }
+        }
+        *all = next.into();
+        true
+    }
+
+    /// Reads from one address, which needs the quorum. Returns the id of the member that answers.
+    pub(crate) async fn probe(&self, member: &Member) -> Option<u64> {
+        // The first attempt may only show that the connection has broken, or that the member is slow.
+        for _ in 0..2 {
+            let connection = member.link.connection().await.ok()?;
+            let slack = member.link.slack();
+            let nothing = GetOptions::new().with_count_only();
+            let mut client = connection.client.kv_client();
+            let reading = client.get(self.options().prefix.as_str(), Some(nothing));
+            let began = Instant::now();
+            let fault = match timeout(self.options().read_timeout * slack, reading).await {
+                Ok(Ok(answer)) => {
+                    member.link.note_answer(began.elapsed());
+                    return answer.header().map(ResponseHeader::member_id);
+                }
+                Ok(Err(error)) => Fault::from(&error),
+                Err(_) => Fault::Silent(String::new()),
+            };
+            member.link.note_failure(&connection, slack, &fault);
+        }
+        None
     }
 
     pub(crate) fn options(&self) -> &Options {
@@ -176,7 +262,7 @@ impl Members {
 
     pub(crate) fn backoff(&self) -> RoundBackoff {
         RoundBackoff {
-            members: self.all.len(),
+            members: self.all().len(),
             failed: 0,
             rounds: Backoff::new(PAUSE_MIN, PAUSE_MAX),
         }
@@ -283,7 +369,7 @@ impl Members {
                 return Ok(answer);
             }
             Ok(Err(error)) => Fault::from(&error),
-            Err(_) => Fault::Silent(format!("{} did not answer in time", self.all[at].address)),
+            Err(_) => Fault::Silent(format!("{} did not answer in time", chosen.member.address)),
         };
         if fault.is_transient() {
             metrics::member_failed(operation);
@@ -307,13 +393,14 @@ impl Members {
         let first = self.preferred();
         // On the heap, because callers would otherwise carry two of these large futures.
         let mut asked = Box::pin(self.ask_member(operation, first, ask, patience, deadline));
-        if self.all.len() == 1 {
+        let count = self.all().len();
+        if count == 1 {
             return asked.await;
         }
         if let Ok(answer) = timeout(HEDGE_AFTER, &mut asked).await {
             return answer;
         }
-        let next = (first + 1) % self.all.len();
+        let next = (first + 1) % count;
         let other = Box::pin(self.ask_member(operation, next, ask, patience, deadline));
         match select(asked, other).await {
             Either::Left((Err(fault), other)) if fault.is_transient() => other.await,
@@ -329,10 +416,10 @@ impl Members {
     /// Makes sure that the preferred member has answered recently, because a change that gets no answer
     /// leaves its caller in doubt. An only member is trusted until it fails.
     async fn ensure_preferred_is_alive(&self, deadline: Instant) -> Result<(), Fault> {
-        let member = &self.all[self.preferred()];
+        let member = self.member(self.preferred());
         let last_answer = *(member.last_answer.lock()).unwrap_or_else(PoisonError::into_inner);
         let is_recent = last_answer.is_some_and(|at| at.elapsed() < RECENT);
-        if (is_recent || self.all.len() == 1) && !member.failing.load(Ordering::Relaxed) {
+        if (is_recent || self.all().len() == 1) && !member.failing.load(Ordering::Relaxed) {
             return Ok(());
         }
         let ask = |client: Arc<Client>| async move {
@@ -350,7 +437,18 @@ impl Members {
     }
 
     fn preferred(&self) -> usize {
-        self.preferred.load(Ordering::Relaxed) % self.all.len()
+        self.preferred.load(Ordering::Relaxed)
+    }
+
+    /// Each address in use, with a client if it can be connected.
+    pub(crate) async fn clients(&self) -> Vec<(String, MemberClient)> {
+        let mut clients = Vec::new();
+        for at in 0..self.all().len() {
+            if let Ok(client) = self.client_at(at).await {
+                clients.push((client.member.address.clone(), client));
+            }
+        }
+        clients
     }
 
     /// A client of the preferred member. If it can't be connected, the next member is preferred.
@@ -358,8 +456,8 @@ impl Members {
         self.client_at(self.preferred()).await
     }
 
-    pub(crate) async fn client_at(&self, at: usize) -> Result<MemberClient, Fault> {
-        let member = &self.all[at];
+    async fn client_at(&self, at: usize) -> Result<MemberClient, Fault> {
+        let member = self.member(at);
         // After this time the next member is tried, while the attempt to connect goes on.
         let connected = timeout(self.options().connect_timeout, member.link.connection()).await;
         let fault = match connected {
@@ -369,6 +467,7 @@ impl Members {
                     connection,
                     at,
                     slack: member.link.slack(),
+                    member,
                     since: Instant::now(),
                 });
             }
@@ -382,14 +481,14 @@ impl Members {
             }
             other => other,
         };
-        self.log_failure(member, &fault);
+        self.log_failure(&member, &fault);
         self.prefer_next(at);
         Err(fault)
     }
 
     /// Records that the member has answered.
     pub(crate) fn note_success(&self, chosen: &MemberClient) {
-        let member = &self.all[chosen.at];
+        let member = &chosen.member;
         member.link.note_answer(chosen.since.elapsed());
         *member
             .last_answer
@@ -403,7 +502,7 @@ impl Members {
     /// Records that the member has failed, and prefers the next one. Unless the member was only silent,
     /// its connection is dropped, so that the next one logs in again.
     pub(crate) fn note_failure(&self, chosen: &MemberClient, fault: &Fault) {
-        let member = &self.all[chosen.at];
+        let member = &chosen.member;
         self.log_failure(member, fault);
         self.prefer_next(chosen.at);
         let link = &member.link;
@@ -412,7 +511,7 @@ impl Members {
 
     /// Drops all connections. The history is checked again on the next ones.
     pub(crate) fn disconnect_all(&self) {
-        for member in &self.all {
+        for member in self.all().iter() {
             member.link.disconnect();
         }
     }
@@ -431,7 +530,7 @@ impl Members {
         // Many requests may fail at the same member. Only the first failure moves on.
         let moved = self.preferred.compare_exchange(
             at,
-            (at + 1) % self.all.len(),
+            (at + 1) % self.all().len(),
             Ordering::Relaxed,
             Ordering::Relaxed,
         );

@@ -16,6 +16,12 @@ pub(crate) fn member_failed(operation: &'static str) {
     counter!("holdfast_meta_etcd_member_failures_total", "operation" => operation).increment(1);
 }
 
+/// The number of etcd's members that have a vote, and of those among them that don't work.
+pub(crate) fn members(voters: usize, down: usize) {
+    gauge!("holdfast_meta_etcd_members").set(voters as f64);
+    gauge!("holdfast_meta_etcd_members_down").set(down as f64);
+}
+
 /// Counts a watch stream that was opened, for the first time or after a break.
 pub(crate) fn watch_opened() {
     counter!("holdfast_meta_etcd_watch_streams_total").increment(1);

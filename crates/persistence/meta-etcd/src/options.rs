@@ -15,7 +15,8 @@ const PREFIX_BYTES_MAX: usize = 128;
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
     /// Client addresses of all members, `http://host:2379` or `https://host:2379`. They are asked
-    /// in this order, so put the nearest first.
+    /// in this order, so put the nearest first. If one of them is the address that its member
+    /// advertises, a server also uses the members that join later.
     pub endpoints: Vec<String>,
     /// Prefix of all keys of this cluster: `/holdfast/<name of the cluster>/`. Clusters that share
     /// an etcd need different prefixes.

@@ -37,6 +37,8 @@
 //! | `coordinator/backup-locations`       | where the last backups went                        |
 //! | `coordinator/second-bucket`          | the labels of the second bucket, and its refusal   |
 //! | `coordinator/backup-due/<cause>`     | what has made the backups before it insufficient   |
+//! | `coordinator/machines`               | the machines that `holdfast cluster` has set up    |
+//! | `coordinator/retired/<node>`         | empty; the node has left for good                  |
 //! | `file-resource/<name>`               | a file of words that analyzers can name            |
 //! | `member/<node>`                      | a process of the cluster, while it is alive        |
 //! | `wal/level/<node>`                   | the highest format level that a log-node knows     |
@@ -139,6 +141,16 @@ pub const BACKUP_DUE: &str = "coordinator/backup-due/";
 pub const NEXT_ID: &str = "ids/next";
 /// Prefix of the receipts of recent schema changes.
 pub const RECEIPTS: &str = "coordinator/receipt/";
+
+/// Key of the list of machines that `holdfast cluster` keeps. The `machines` crate defines the value.
+pub const MACHINES: &str = "coordinator/machines";
+
+/// Key that exists if a node has left its cluster for good. It is not mirrored, because a cluster that
+/// is bootstrapped from the same bucket may give the name to another node.
+#[must_use]
+pub fn retired_node(node: &str) -> String {
+    format!("coordinator/retired/{node}")
+}
 
 /// Key of the receipt of a request.
 #[must_use]

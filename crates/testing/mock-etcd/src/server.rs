@@ -4,7 +4,7 @@ use std::{convert::Infallible, future::ready, sync::Arc};
 
 use etcd_client::proto::{
     PbCompactionRequest, PbCompactionResponse, PbLeaseKeepAliveRequest, PbLeaseRevokeRequest,
-    PbLeaseRevokeResponse, PbStatusRequest, PbWatchRequest,
+    PbLeaseRevokeResponse, PbMemberListRequest, PbStatusRequest, PbWatchRequest,
 };
 use futures::{FutureExt, TryStreamExt, future::BoxFuture};
 use hyper::{body::Incoming, server::conn::http2};
@@ -110,6 +110,9 @@ impl Connection {
             "Watch/Watch" => self.watch(request),
             "Maintenance/Status" => {
                 self.unary(request, |state, _: PbStatusRequest| Ok(state.status()))
+            }
+            "Cluster/MemberList" => {
+                self.unary(request, |state, _: PbMemberListRequest| Ok(state.members()))
             }
             other => ready(Status::unimplemented(other).into_http()).boxed(),
         }

@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use etcd_client::proto::{
-    PbLeaseGrantRequest, PbLeaseGrantResponse, PbLeaseKeepAliveResponse, PbResponseHeader,
-    PbStatusResponse,
+    PbLeaseGrantRequest, PbLeaseGrantResponse, PbLeaseKeepAliveResponse, PbMember,
+    PbMemberListResponse, PbResponseHeader, PbStatusResponse,
 };
 use tokio::{sync::Notify, time::Instant};
 use tonic::Status;
@@ -70,6 +70,19 @@ impl State {
             db_size_in_use: size,
             leader: MEMBER_ID,
             ..PbStatusResponse::default()
+        }
+    }
+
+    /// The only member. It advertises no address.
+    pub(crate) fn members(&self) -> PbMemberListResponse {
+        let member = PbMember {
+            id: MEMBER_ID,
+            name: "mock".to_owned(),
+            ..PbMember::default()
+        };
+        PbMemberListResponse {
+            header: self.header(),
+            members: vec![member],
         }
     }
 

@@ -10,6 +10,7 @@ mod compaction;
 mod contract;
 mod either;
 mod faults;
+mod health;
 mod history;
 mod large;
 mod mock;
@@ -57,6 +58,8 @@ fn main() -> ExitCode {
         faults::a_member_without_a_leader_is_left,
         faults::a_session_outlives_the_leader,
         faults::no_member_answers,
+        health::a_dead_member_is_seen_and_the_others_are_learned,
+        health::members_behind_another_address_are_not_called_down,
         slow::a_slow_member_is_reached_again_with_few_connections,
         model::random_transactions_under_faults,
         compaction::a_full_etcd_says_what_to_do,
