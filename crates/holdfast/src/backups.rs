@@ -13,6 +13,7 @@ use std::time::Duration;
 use anyhow::Context;
 use holdfast_admin::text::backups as backup_text;
 use holdfast_backup::Progress;
+use holdfast_commands::{RemoteFlags, split_collection};
 use holdfast_proto::backup::{
     BackupName, BackupReport, BackupScope, BackupTask, Branch, EarlierState, GetHistory,
     ListBackups, ListDropped, PlanOptions, Restore, RestoreAt, RestoreDropped, RestoreNamespace,
@@ -23,10 +24,7 @@ use holdfast_types::backup::BackupProgress;
 
 use crate::{
     Host,
-    cli::{
-        BackupCommand, BranchFlags, HistoryFlags, LocalFlags, RemoteFlags, RestoreCommand, Source,
-        split_collection,
-    },
+    cli::{BackupCommand, BranchFlags, HistoryFlags, LocalFlags, RestoreCommand, Source},
 };
 
 /// Interval between progress updates of a task that runs in this process.
@@ -73,9 +71,34 @@ pub(crate) async fn backup(
                 BackupTask::Verify(backup.resolve()?)
             }
         }
-        BackupCommand::Delete { backup } => BackupTask::Delete(backup.resolve()?),
+        BackupCommand::Delete { backup, confirm } => {
+            let backup = backup.resolve()?;
+            if !confirm
+                .allows(flags.json, effect_of_deleting(host, flags, backup.clone()))
+                .await?
+            {
+                return Ok((String::new(), Ok(())));
+            }
+            BackupTask::Delete(backup)
+        }
     };
     run(host, flags, local.as_ref(), task).await
+}
+
+/// Describes a backup that is about to be deleted. One that can't be read is deleted only with `--yes`, or in a script.
+async fn effect_of_deleting(
+    host: &dyn Host,
+    flags: &RemoteFlags,
+    backup: BackupName,
+) -> anyhow::Result<String> {
+    let effect = format!("This deletes the backup {} for good.", backup.name);
+    let show = BackupTask::List(ListBackups {
+        location: backup.location,
+        name: Some(backup.name),
+        plan: None,
+    });
+    let (report, progress) = remote::run(host, flags, show.clone()).await?;
+    Ok(backup_text::text(&show, &report, &progress) + &effect)
 }
 
 /// Runs `holdfast restore`. Returns its output.

@@ -18,6 +18,10 @@ const AS_COPIED: &str = "schemas, users and roles are as this object store has t
 /// Runs the command. Returns its output, and an error if more than the last writes is missing.
 pub(crate) async fn run(flags: &BootstrapFlags) -> anyhow::Result<(String, anyhow::Result<()>)> {
     let from = &flags.from;
+    if flags.assume_dead && !flags.confirm.dry_run {
+        let effect = "This gives up for good what only the silent server or disks have. --dry-run shows what would be recovered.";
+        flags.confirm.allows_this(false, effect)?;
+    }
     let intent = Intent {
         assume_dead: flags.assume_dead,
         is_isolated: flags.isolated,
@@ -27,7 +31,7 @@ pub(crate) async fn run(flags: &BootstrapFlags) -> anyhow::Result<(String, anyho
         .flag("etcd.endpoints", flags.etcd.as_ref());
     if flags.data_dir.is_none() {
         let config = sources.load_client(Some(Kind::Node))?;
-        if flags.dry_run {
+        if flags.confirm.dry_run {
             let (text, outcome) = dry_run(&Box::pin(bootstrap::plan_in_etcd(from, &config)).await?);
             let note = "the disks of the log-nodes were not asked, and may have more\n";
             return Ok((text + note, outcome));
@@ -54,7 +58,7 @@ pub(crate) async fn run(flags: &BootstrapFlags) -> anyhow::Result<(String, anyho
         Some(_) if flags.no_users => bail!(
             "--no-users: {from} is an object store, whose users always come back, and no backup"
         ),
-        Some(store) if flags.dry_run => Ok(dry_run(
+        Some(store) if flags.confirm.dry_run => Ok(dry_run(
             &Box::pin(bootstrap::plan_from_store(&store, &config)).await?,
         )),
         Some(store) => {
@@ -67,7 +71,7 @@ pub(crate) async fn run(flags: &BootstrapFlags) -> anyhow::Result<(String, anyho
         }
         None => {
             let backup = parse_backup(from).map_err(|problem| anyhow!("--from: {problem}"))?;
-            if flags.dry_run {
+            if flags.confirm.dry_run {
                 let planning = bootstrap::plan_from_backup(&backup, &config, !flags.no_users);
                 return Ok(dry_run(&planning.await?));
             }

@@ -10,6 +10,7 @@ use std::{
 
 use anyhow::{Context, anyhow};
 use clap::Args;
+use holdfast_commands::{RemoteFlags, split_collection};
 use holdfast_meta::DEFAULT_DATABASE;
 use holdfast_proto::admin::{
     Change, ChangeBatch, ReadChanges,
@@ -21,7 +22,7 @@ use holdfast_types::Timestamp;
 use serde_json::json;
 use tonic::{Code, Status};
 
-use crate::cli::{RemoteFlags, parse_time, split_collection};
+use crate::cli::parse_time;
 
 const WAIT_MS: u32 = 10_000;
 /// How long a server may be unable to answer, and the pause between tries.

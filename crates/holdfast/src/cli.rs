@@ -1,6 +1,9 @@
 //! The command line.
 
 mod backups;
+mod ctl;
+#[cfg(test)]
+mod destructive;
 mod help;
 
 use std::{
@@ -13,14 +16,16 @@ use clap::{
     Args, CommandFactory, Parser, Subcommand,
     builder::{PossibleValue, PossibleValuesParser, UnknownArgumentValueParser},
 };
+use holdfast_commands::{ConfirmFlags, RemoteFlags, access, catalog};
 use holdfast_settings::Sources;
 
-use crate::{VERSION, ctl::Expected};
+use crate::VERSION;
 
 pub(crate) use backups::{
-    BackupCommand, BootstrapFlags, BranchFlags, CreateFlags, HistoryFlags, LocalFlags, RemoteFlags,
-    RestoreCommand, Source, parse_backup, parse_size, parse_time, split_collection,
+    BackupCommand, BootstrapFlags, BranchFlags, CreateFlags, HistoryFlags, LocalFlags,
+    RestoreCommand, Source, parse_backup, parse_size, parse_time,
 };
+pub(crate) use ctl::{ClusterFlags, CtlCommand, WalCommand};
 
 /// A distributed vector database that is compatible with Milvus.
 #[derive(Debug, Parser)]
@@ -39,6 +44,7 @@ pub(crate) fn command() -> clap::Command {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Run a single server: all roles in this process, and nothing else to install.
+    #[command(alias = "serve")]
     Standalone {
         #[command(flatten)]
         flags: Flags,
@@ -48,7 +54,7 @@ pub(crate) enum Command {
     },
     /// Run one or more roles of a cluster in this process.
     Server(ServerFlags),
-    /// Set up a secure cluster, and add, replace or remove its machines.
+    /// Set up a secure cluster, change its machines, or recover it.
     Cluster {
         /// The folder with the cluster's settings and keys.
         #[arg(long, value_name = "DIR", default_value = "cluster", global = true)]
@@ -67,35 +73,89 @@ pub(crate) enum Command {
     /// Find the rows that best match a text or a vector.
     Search {
         #[command(flatten)]
-        search: crate::rows::SearchFlags,
+        search: holdfast_commands::rows::SearchFlags,
         #[command(flatten)]
         server: RemoteFlags,
     },
     /// Show or count the rows that match a filter.
     Query {
         #[command(flatten)]
-        query: crate::rows::QueryFlags,
+        query: holdfast_commands::rows::QueryFlags,
         #[command(flatten)]
         server: RemoteFlags,
     },
-    /// List the namespaces of a collection.
+    /// Delete the rows that match a filter, and print the command that undoes it.
+    Delete {
+        #[command(flatten)]
+        delete: holdfast_commands::rows::DeleteFlags,
+        #[command(flatten)]
+        server: RemoteFlags,
+    },
+    /// List the collections, or describe one.
+    #[command(alias = "collection")]
+    Collections {
+        #[command(flatten)]
+        server: RemoteFlags,
+        #[command(subcommand)]
+        command: Option<catalog::CollectionsCommand>,
+    },
+    /// List, create and drop databases.
+    #[command(alias = "database")]
+    Databases {
+        #[command(flatten)]
+        server: RemoteFlags,
+        #[command(subcommand)]
+        command: Option<catalog::DatabasesCommand>,
+    },
+    /// List, create and drop further names of collections.
+    #[command(alias = "alias")]
+    Aliases {
+        #[command(flatten)]
+        server: RemoteFlags,
+        #[command(subcommand)]
+        command: Option<catalog::AliasesCommand>,
+    },
+    /// List, create and drop users, and give them access roles.
+    #[command(alias = "user")]
+    Users {
+        #[command(flatten)]
+        server: RemoteFlags,
+        #[command(subcommand)]
+        command: Option<access::UsersCommand>,
+    },
+    /// List, create and drop access roles, and give them privileges.
+    #[command(alias = "role")]
+    Roles {
+        #[command(flatten)]
+        server: RemoteFlags,
+        #[command(subcommand)]
+        command: Option<access::RolesCommand>,
+    },
+    /// List, create and drop the keys that programs use instead of a password.
+    #[command(alias = "api-key")]
+    ApiKeys {
+        #[command(flatten)]
+        server: RemoteFlags,
+        #[command(subcommand)]
+        command: Option<access::ApiKeysCommand>,
+    },
+    /// List the namespaces of a collection. `drop`, `copy` and `export` take one with --namespace.
     Namespaces {
         #[command(flatten)]
-        list: crate::rows::NamespacesFlags,
+        list: holdfast_commands::rows::NamespacesFlags,
         #[command(flatten)]
         server: RemoteFlags,
     },
-    /// Drop a collection with all its rows.
+    /// Drop a collection or a namespace with all its rows.
     Drop {
-        /// The collection.
-        #[arg(value_name = "[DATABASE.]COLLECTION")]
-        collection: String,
+        #[command(flatten)]
+        drop: holdfast_commands::rows::DropFlags,
         #[command(flatten)]
         server: RemoteFlags,
     },
     /// Show the nodes, the collections with their rows, and any problems.
-    Status(RemoteFlags),
-    /// Inspect and manage a running cluster. `status` and `check` are also for a standalone server.
+    Status(ClusterFlags),
+    /// Inspect and manage a running cluster. `check` and `bundle` are also for a standalone server.
     Ctl {
         #[command(flatten)]
         cluster: ClusterFlags,
@@ -103,7 +163,8 @@ pub(crate) enum Command {
         command: CtlCommand,
     },
     /// Encrypt databases, and show or rotate their keys.
-    Keys {
+    #[command(alias = "keys")]
+    Encryption {
         #[command(flatten)]
         server: RemoteFlags,
         #[command(subcommand)]
@@ -178,7 +239,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         server: RemoteFlags,
         #[command(subcommand)]
-        command: crate::region::RegionCommand,
+        command: holdfast_commands::region::RegionCommand,
     },
     /// Rebuild a server from a backup, or from its surviving object store.
     Bootstrap(BootstrapFlags),
@@ -244,7 +305,7 @@ pub(crate) enum UpgradeCommand {
     Status,
     /// Raise the store to the newest format level. After that, the previous release refuses to
     /// start. Refused while a process of that release is a member.
-    Finish,
+    Finish(ConfirmFlags),
 }
 
 #[derive(Debug, Subcommand)]
@@ -444,167 +505,6 @@ fn roles() -> PossibleValuesParser {
         ("all", "All roles"),
     ];
     PossibleValuesParser::new(roles.map(|(name, help)| PossibleValue::new(name).help(help)))
-}
-
-/// Selects the cluster.
-#[derive(Debug, Args)]
-pub(crate) struct ClusterFlags {
-    /// Configuration file (TOML) of any node of the cluster.
-    #[arg(long, global = true, value_name = "FILE")]
-    pub(crate) config: Option<PathBuf>,
-    /// Addresses of etcd, separated by commas.
-    #[arg(long, value_delimiter = ',', value_name = "URL", global = true)]
-    pub(crate) etcd: Option<Vec<String>>,
-    /// The http_address of a standalone server, or of any process of the cluster; `status` asks it
-    /// when etcd does not answer, and `check` always.
-    #[arg(long, value_name = "IP:PORT", value_parser = parse_address, global = true)]
-    pub(crate) http_address: Option<SocketAddr>,
-    /// The public gRPC API of a standalone server, or of any proxy of a cluster, in place of
-    /// --config, --etcd and --http-address. A Unix socket is named as unix:PATH.
-    #[arg(long, value_name = "HOST:PORT", global = true, help_heading = backups::CONNECTION)]
-    pub(crate) server: Option<String>,
-    /// The value of --server if no flag says where the cluster is.
-    #[arg(long, hide = true, env = "HOLDFAST_SERVER")]
-    pub(crate) default_server: Option<String>,
-    #[command(flatten)]
-    pub(crate) login: backups::LoginFlags,
-    /// Print JSON.
-    #[arg(long, global = true)]
-    pub(crate) json: bool,
-}
-
-impl From<RemoteFlags> for ClusterFlags {
-    fn from(remote: RemoteFlags) -> Self {
-        Self {
-            config: None,
-            etcd: None,
-            http_address: None,
-            server: Some(remote.server),
-            default_server: None,
-            login: remote.login,
-            json: remote.json,
-        }
-    }
-}
-
-impl ClusterFlags {
-    /// Uses the server in the environment, unless a flag says where the cluster is.
-    pub(crate) fn or_default_server(mut self) -> Self {
-        if !self.uses_etcd() {
-            self.server = self.server.or(self.default_server.take());
-        }
-        self
-    }
-
-    /// Whether a flag asks for the way through etcd or the HTTP port.
-    pub(crate) fn uses_etcd(&self) -> bool {
-        self.config.is_some() || self.etcd.is_some() || self.http_address.is_some()
-    }
-
-    pub(crate) fn sources(&self) -> Sources {
-        Sources::new(self.config.as_deref())
-            .flag("etcd.endpoints", self.etcd.as_ref())
-            .flag("http_address", self.http_address)
-    }
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum CtlCommand {
-    /// Show the nodes, who owns and follows each channel, the rows of each collection and who
-    /// serves them, and which logs lack copies.
-    Status,
-    /// Show whether the data would survive the loss of this site, and its tier of resilience.
-    Check {
-        /// Fail unless the verdict is `safe`, or unless it has this tier or a higher one: single, backups,
-        /// bucket, zones, second-bucket, standby or synchronous.
-        #[arg(long, value_name = "safe|TIER")]
-        expect: Option<Expected>,
-    },
-    /// Write an archive for a bug report: status and verdict, and the settings, metrics and recent warnings of
-    /// all nodes. It has no secret and no row.
-    Bundle {
-        /// The ZIP file to write.
-        #[arg(default_value = "holdfast-bundle.zip")]
-        file: PathBuf,
-    },
-    /// Move all work from a node to others, and give it no new work until this is cancelled.
-    Drain {
-        /// Name of the node.
-        node: String,
-        /// Give the node work again.
-        #[arg(long)]
-        cancel: bool,
-        /// Wait until the node has no work left and can be stopped.
-        #[arg(long, conflicts_with = "cancel")]
-        wait: bool,
-    },
-    /// Move a channel to a stream-node and wait until it owns the channel. It keeps it for as long
-    /// as it runs.
-    Move {
-        /// Number of the channel.
-        channel: u32,
-        /// Name of the stream-node.
-        node: String,
-    },
-    /// Spread the channels over all stream-nodes by weight. Cancels every earlier `move`.
-    Rebalance,
-    /// Add channels, and wait until they have owners. Collections that are created or restored from
-    /// then on use them. Channels can't be removed.
-    Channels {
-        /// How many there should be in all, up to 64.
-        count: u32,
-    },
-    /// Inspect and manage the quorum log.
-    Wal {
-        #[command(subcommand)]
-        command: WalCommand,
-    },
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum WalCommand {
-    /// Show log-nodes and logs: the writer of each log, its copies, and the segments that lack one.
-    Status,
-    /// Show one log, with every segment and every copy.
-    Inspect {
-        /// Number of the log.
-        log: u32,
-    },
-    /// Read all copies of all sealed log segments, verify their checksums, and compare them.
-    Verify {
-        /// Verify only this log.
-        log: Option<u32>,
-    },
-    /// Give a log-node no new segments, so that it can be removed, and report which segments still
-    /// need it.
-    Drain {
-        /// Name of the node.
-        node: String,
-        /// Give the node new segments again.
-        #[arg(long)]
-        cancel: bool,
-        /// Wait until no segment needs the node.
-        #[arg(long, conflicts_with = "cancel")]
-        wait: bool,
-        /// Drain even if no other node can take the copies. The node keeps them until one can, and
-        /// new segments have fewer copies.
-        #[arg(long, conflicts_with = "cancel")]
-        force: bool,
-    },
-    /// Remove a drained and stopped log-node from the cluster.
-    Forget {
-        /// Name of the node.
-        node: String,
-    },
-    /// Give up a log-node's disk that is permanently lost. Logs that wait for data that only this
-    /// disk had are then opened without it. Without --yes, this only reports what may be lost.
-    GiveUp {
-        /// Name of the node, or id of the disk as `wal status` shows it.
-        disk: String,
-        /// Confirm. This cannot be undone.
-        #[arg(long)]
-        yes: bool,
-    },
 }
 
 #[cfg(test)]

@@ -1,8 +1,23 @@
 //! `holdfast cluster`: sets up a cluster on plain machines, and changes its machines.
 
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
-use holdfast_machines::{self as machines, NewCluster};
+use anyhow::{anyhow, bail};
+use holdfast_commands::{ConfirmFlags, RemoteFlags, print};
+use holdfast_machines::{self as machines, Login, Loss, NewCluster, Origin, Recovered, Trust};
+use holdfast_proto::admin::{ListJobs, method};
+
+use crate::{
+    Host, backups,
+    cli::{RestoreCommand, parse_backup},
+    ctl::verdict_text,
+};
+
+/// How often a restore that an interrupted command has begun is looked at.
+const POLL_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
@@ -30,6 +45,13 @@ pub(crate) enum Command {
         /// A setting for all machines, such as store.s3.region=eu-west-1.
         #[arg(long, value_name = "KEY=VALUE")]
         set: Vec<String>,
+        /// Begin with the data of a lost cluster: a backup as LOCATION/NAME, or the same URL as --store
+        /// if that bucket has survived. Run it again to continue after an interruption.
+        #[arg(long, value_name = "BACKUP|URL")]
+        from: Option<String>,
+        /// Use this root key instead of a new one. Encrypted data in --from need it.
+        #[arg(long, value_name = "FILE")]
+        root_key: Option<PathBuf>,
     },
     /// Add a machine. It also becomes a member of etcd if its zone has none.
     Add {
@@ -45,20 +67,61 @@ pub(crate) enum Command {
         old: String,
         /// The name or IP address of the new machine.
         host: String,
+        #[command(flatten)]
+        confirm: ConfirmFlags,
     },
     /// Remove a lost or running machine, with its etcd member and its log-node.
     Remove {
         /// The node name or the host of the machine.
         old: String,
+        #[command(flatten)]
+        confirm: ConfirmFlags,
     },
     /// Give all machines new certificates and the current settings.toml, without a restart.
-    Renew,
+    Renew {
+        /// Replace an authority, so that the certificates of a stolen machine stop working. The machines
+        /// restart one at a time.
+        #[arg(long, value_name = "WHOSE", num_args = 0..=1, default_missing_value = "peers")]
+        new_authority: Option<Authority>,
+        #[command(flatten)]
+        confirm: ConfirmFlags,
+    },
+    /// Bring the cluster back after the loss of two machines or more, or of etcd's data. Run it again to
+    /// continue after an interruption.
+    Recover {
+        /// Each lost machine by its node name or host, with the host of its successor.
+        #[arg(value_name = "OLD=NEW_HOST")]
+        losses: Vec<Loss>,
+        #[command(flatten)]
+        confirm: ConfirmFlags,
+    },
+    /// Rebuild a lost or outdated folder from the files of a machine.
+    Fetch {
+        /// The name or IP address of a machine of the cluster.
+        #[arg(required_unless_present = "from")]
+        host: Option<String>,
+        /// Log in to the machines as this user, now and in later commands.
+        #[arg(long, value_name = "USER", requires = "host")]
+        ssh: Option<String>,
+        /// Without ssh: a copy of a machine's /etc/holdfast/cluster.
+        #[arg(long, value_name = "DIR", conflicts_with = "host")]
+        from: Option<PathBuf>,
+    },
+}
+
+/// The values of `--new-authority`.
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+pub(crate) enum Authority {
+    /// The authority that nodes and etcd trust.
+    Peers,
+    /// The authority that applications trust. They need the new ca.pem between two runs.
+    Clients,
 }
 
 /// Runs a command on the operator's folder `dir`, and prints its steps.
-pub(crate) async fn run(dir: &Path, command: Command) -> anyhow::Result<()> {
+pub(crate) async fn run(host: &dyn Host, dir: &Path, command: Command) -> anyhow::Result<()> {
     // A closed output must not interrupt a change of the cluster.
-    let say = &|line: &str| drop(crate::program::print(&format!("{line}\n")));
+    let say = &|line: &str| drop(print(&format!("{line}\n")));
     match command {
         Command::Init {
             hosts,
@@ -68,6 +131,8 @@ pub(crate) async fn run(dir: &Path, command: Command) -> anyhow::Result<()> {
             zones,
             public_host,
             set,
+            from,
+            root_key,
         } => {
             let new = NewCluster {
                 hosts,
@@ -77,12 +142,102 @@ pub(crate) async fn run(dir: &Path, command: Command) -> anyhow::Result<()> {
                 settings: set,
                 public_hosts: public_host,
                 ssh_user: ssh,
+                root_key_file: root_key,
+                from,
             };
-            machines::init(dir, &new, say).await
+            let backup = new.from.as_deref().unwrap_or_default();
+            let restore = async |login| restore_once(host, login, backup).await;
+            end_with_verdict(Box::pin(machines::init(dir, &new, restore, say)).await?)
         }
         Command::Add { host, zone } => machines::add(dir, &host, zone.as_deref(), say).await,
-        Command::Replace { old, host } => machines::replace(dir, &old, &host, say).await,
-        Command::Remove { old } => machines::remove(dir, &old, say).await,
-        Command::Renew => machines::renew(dir, say).await,
+        Command::Replace { old, host, confirm } => {
+            machines::replace(
+                dir,
+                &old,
+                &host,
+                |effect| confirm.allows_this(false, effect),
+                say,
+            )
+            .await
+        }
+        Command::Remove { old, confirm } => {
+            machines::remove(dir, &old, |effect| confirm.allows_this(false, effect), say).await
+        }
+        Command::Renew {
+            new_authority: None,
+            confirm,
+        } => {
+            let effect = "This gives all machines new certificates and the current settings.toml.";
+            if confirm.dry_run {
+                return confirm.allows_this(false, effect).map(drop);
+            }
+            machines::renew(dir, say).await
+        }
+        Command::Renew {
+            new_authority: Some(authority),
+            confirm,
+        } => {
+            let (trust, who) = match authority {
+                Authority::Peers => (Trust::Peers, "nodes and etcd"),
+                Authority::Clients => (Trust::Clients, "applications"),
+            };
+            let effect = format!(
+                "This replaces the authority that {who} trust, and all its certificates stop working."
+            );
+            if !confirm.allows_this(false, &effect)? {
+                return Ok(());
+            }
+            machines::replace_authority(dir, trust, say).await
+        }
+        Command::Recover { losses, confirm } => {
+            let recovering = machines::recover(dir, &losses, || confirm.require(), say);
+            end_with_verdict(Box::pin(recovering).await?)
+        }
+        Command::Fetch { host, ssh, from } => {
+            let origin = match (host, from) {
+                (Some(host), _) => Origin::Machine { host, user: ssh },
+                (None, Some(path)) => Origin::Copy(path),
+                (None, None) => bail!("name a machine, or give --from"),
+            };
+            machines::fetch(dir, origin, say).await
+        }
     }
+}
+
+/// Prints the verdict after a recovery, and fails if more than the last writes is missing.
+fn end_with_verdict(recovered: Option<Recovered>) -> anyhow::Result<()> {
+    let Some(Recovered { verdict, shortfall }) = recovered else {
+        return Ok(());
+    };
+    print(&verdict_text(&verdict))?;
+    shortfall.map_or(Ok(()), |it| Err(anyhow!(it)))
+}
+
+/// Restores a backup into a new cluster, unless the job of an interrupted command has done that.
+async fn restore_once(host: &dyn Host, login: Login, backup: &str) -> anyhow::Result<()> {
+    let flags = RemoteFlags::with_login(login.server, login.token_file, login.ca_file);
+    let client = flags.connect().await?;
+    loop {
+        let jobs = client.call(method::JOBS_LIST, ListJobs {}).await?.jobs;
+        let has_restore = |state| {
+            jobs.iter()
+                .any(|it| it.kind == "restore" && it.state == state)
+        };
+        if has_restore("completed") {
+            return print("the backup is restored\n");
+        }
+        if !has_restore("pending") && !has_restore("running") {
+            break;
+        }
+        tokio::time::sleep(POLL_EVERY).await;
+    }
+    let backup = parse_backup(backup).map_err(|problem| anyhow!("--from: {problem}"))?;
+    let command = RestoreCommand::Cluster {
+        source: backup.into(),
+        no_users: false,
+        dry_run: false,
+    };
+    let (report, outcome) = Box::pin(backups::restore(host, &flags, command)).await?;
+    print(&report)?;
+    outcome
 }

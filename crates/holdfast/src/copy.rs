@@ -4,22 +4,29 @@ use std::path::PathBuf;
 
 use clap::Args;
 use holdfast_client::Address;
-use holdfast_copy::{Options, Server};
+use holdfast_commands::RemoteFlags;
+use holdfast_copy::{OneNamespace, Options, Server};
 use holdfast_runtime::escape;
 
-use crate::{backups::remote::ProgressLine, cli::RemoteFlags};
+use crate::backups::remote::ProgressLine;
 
 #[derive(Debug, Args)]
 pub(crate) struct CopyFlags {
     /// Address of the source, such as `http://milvus:19530` or unix:PATH.
-    #[arg(long, value_name = "URI")]
-    from: String,
+    #[arg(long, value_name = "URI", required_unless_present = "to_namespace")]
+    from: Option<String>,
     /// Copy this database. Can be given several times. Without this and --collection, all are copied.
     #[arg(long, value_name = "NAME")]
     database: Vec<String>,
     /// Copy this collection. Can be given several times.
     #[arg(long, value_name = "[DATABASE.]COLLECTION")]
     collection: Vec<String>,
+    /// Copy only this namespace of --collection. The target's collection may exist, and have others.
+    #[arg(long, value_name = "NAME", requires = "collection", conflicts_with_all = ["database", "namespaces_from", "load"])]
+    namespace: Option<String>,
+    /// The name of the namespace in the target. Without --from, it is copied within --server.
+    #[arg(long = "as", value_name = "NAME", requires = "namespace")]
+    to_namespace: Option<String>,
     /// Leave out this field. Can be given several times.
     #[arg(long, value_name = "COLLECTION.FIELD")]
     skip_field: Vec<String>,
@@ -58,26 +65,31 @@ pub(crate) async fn run(
     server: RemoteFlags,
     flags: CopyFlags,
 ) -> anyhow::Result<(String, anyhow::Result<()>)> {
-    let source = Address {
-        uri: flags.from,
+    let target = server.login.at(&server.server);
+    let source = flags.from.map(|uri| Address {
+        uri,
         token_file: flags.from_token_file,
         ca_file: flags.from_ca_file,
         server_name: flags.from_server_name,
         identity: flags.from_cert_file.zip(flags.from_key_file),
         flags: "--from-",
         is_holdfast: false,
-    };
-    let target = server.login.at(&server.server);
+    });
+    let namespace = flags.namespace.map(|source| OneNamespace {
+        target: flags.to_namespace.unwrap_or_else(|| source.clone()),
+        source,
+    });
     let options = Options {
         databases: flags.database,
         collections: flags.collection,
         skipped_fields: flags.skip_field,
         analyzers: flags.analyzer,
         namespace_fields: flags.namespaces_from,
+        namespace,
         load: flags.load,
         update: flags.update,
     };
-    let source = Server::connect(&source).await?;
+    let source = Server::connect(source.as_ref().unwrap_or(&target)).await?;
     let target = Server::connect(&target).await?;
     let mut line = ProgressLine::default();
     let mut show = |text: &str| line.show_text(&escape::lines(text, " "));

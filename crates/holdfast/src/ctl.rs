@@ -10,12 +10,13 @@ use holdfast_admin::verdict::Verdict;
 use holdfast_admin::{ClusterClient, status::Status};
 use holdfast_admin::{bundle::Bundle, text::status};
 use holdfast_client::Client;
+use holdfast_commands::{Answer, cell};
 use holdfast_proto::admin::{self as pb, method, method::Method};
 use holdfast_types::counted;
 use prost::Message;
 use serde_json::{Value, json};
 
-pub(crate) use self::check::Expected;
+pub(crate) use self::check::{Expected, verdict_text};
 use crate::cli::{ClusterFlags, CtlCommand};
 
 /// Runs a command. Returns its output, and an error if the output is incomplete.
@@ -134,7 +135,14 @@ pub(crate) async fn run(
             };
             Answer { json, text }
         }
-        CtlCommand::Channels { count } => {
+        CtlCommand::Channels { count, confirm } => {
+            let effect = format!(
+                "This gives the cluster {}, and none can be removed later.",
+                counted(count, "channel")
+            );
+            if !confirm.allows_this(flags.json, &effect)? {
+                return Ok((String::new(), Ok(())));
+            }
             let grow = method::CLUSTER_GROW_CHANNELS;
             let wanted = pb::ChannelCount { count };
             match flags.connect().await? {
@@ -147,6 +155,9 @@ pub(crate) async fn run(
             }
         }
         CtlCommand::Wal { command } => {
+            if !wal::is_confirmed(flags, &command).await? {
+                return Ok((String::new(), Ok(())));
+            }
             let (answer, verdict) = wal::run(flags, command).await?;
             complete = verdict;
             answer
@@ -155,7 +166,7 @@ pub(crate) async fn run(
     Ok((answer.shown(flags.json), complete))
 }
 
-/// Fetches the verdict that `ctl status` shows. Times out quickly, because an operator needs the
+/// Fetches the verdict that `status` shows. Times out quickly, because an operator needs the
 /// status most during an outage.
 async fn verdict_beside(status: &Status, flags: &ClusterFlags) -> anyhow::Result<Verdict> {
     const WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(6);
@@ -230,29 +241,4 @@ pub(crate) fn authorization(
 
 fn list(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
-}
-
-/// Formats a JSON value for a table cell.
-fn cell(value: &Value) -> String {
-    match value {
-        Value::Null => String::new(),
-        Value::String(text) => text.clone(),
-        other => other.to_string(),
-    }
-}
-
-/// The output of a command, as text and as JSON.
-pub(crate) struct Answer {
-    pub(crate) json: serde_json::Value,
-    pub(crate) text: String,
-}
-
-impl Answer {
-    fn shown(self, json: bool) -> String {
-        if json {
-            format!("{:#}\n", self.json)
-        } else {
-            self.text
-        }
-    }
 }

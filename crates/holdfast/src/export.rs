@@ -1,6 +1,6 @@
 //! `holdfast export`: writes a collection to a file.
 
-use std::{path::PathBuf, time::Instant};
+use std::{future::ready, path::PathBuf, time::Instant};
 
 use anyhow::{anyhow, ensure};
 use clap::Args;
@@ -8,15 +8,12 @@ use holdfast_admin::{
     export::{self, Export, Exported, Format, Progress},
     text::backups::rows_progress,
 };
+use holdfast_commands::{RemoteFlags, names, split_collection};
 use holdfast_meta::DEFAULT_DATABASE;
 use holdfast_types::{Timestamp, counted};
 use tonic::Status;
 
-use crate::{
-    Host,
-    backups::remote,
-    cli::{RemoteFlags, parse_time, split_collection},
-};
+use crate::{Host, backups::remote, cli::parse_time};
 
 #[derive(Debug, Args)]
 pub(crate) struct ExportFlags {
@@ -75,11 +72,15 @@ pub(crate) async fn run(
         done = export::run(client.service(), &export, show) => done,
     };
     line.clear();
-    match done.map_err(anyhow::Error::downcast::<Status>) {
-        Ok(done) => Ok((report(&done, server.json), check_complete(&done))),
-        Err(Ok(refused)) => Err(client.explain(&refused)),
-        Err(Err(other)) => Err(other),
-    }
+    let done = done.map_err(|error| match error.downcast::<Status>() {
+        Ok(refused) => client.explain(&refused),
+        Err(other) => other,
+    });
+    let done = match export.at {
+        Some(_) => done?,
+        None => names::needing(server, &flags.collection, ready(done)).await?,
+    };
+    Ok((report(&done, server.json), check_complete(&done)))
 }
 
 fn check_complete(done: &Exported) -> anyhow::Result<()> {

@@ -1,20 +1,21 @@
 //! `holdfast import`: loads files of this machine into a collection.
 
-use std::{cell::Cell, path::PathBuf};
+use std::{
+    cell::Cell,
+    path::{Path, PathBuf},
+};
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use clap::Args;
 use holdfast_admin::text::Table;
 use holdfast_client::server::Server;
-use holdfast_import::{Conversions, Event, Options, Plan, Report, Stage, collection_name};
+use holdfast_commands::{RemoteFlags, print, split_collection};
+use holdfast_import::{
+    Conversions, Event, Options, Plan, Report, STANDARD_INPUT, Stage, collection_name,
+};
 use holdfast_meta::DEFAULT_DATABASE;
 use holdfast_runtime::MemoryBudget;
 use indicatif::{ProgressBar, ProgressStyle};
-
-use crate::{
-    cli::{RemoteFlags, split_collection},
-    program::print,
-};
 
 /// The import's memory budget in bytes. Rows and file pages that need too large a share of it are
 /// refused.
@@ -22,7 +23,8 @@ const MEMORY_BUDGET: u64 = 4 << 30;
 
 #[derive(Debug, Args)]
 pub(crate) struct ImportFlags {
-    /// Parquet, CSV, JSON, JSON Lines, Arrow, NumPy or .fvecs files on this machine, or folders with them.
+    /// Parquet, CSV, JSON, JSON Lines, Arrow, NumPy or .fvecs files on this machine, or folders with them. A
+    /// dash stands for standard input.
     #[arg(value_name = "FILE|FOLDER", required = true)]
     paths: Vec<PathBuf>,
     /// The collection, which is created unless it exists. Without this, it is named after the first file
@@ -89,7 +91,7 @@ pub(crate) struct ImportFlags {
     /// The separator of CSV files, if it is not a comma, semicolon, tab or bar.
     #[arg(long, value_name = "CHARACTER")]
     separator: Option<String>,
-    /// The text that stands for null in CSV files, such as NA.
+    /// The text that stands for null in CSV and JSON files, such as NA.
     #[arg(long, value_name = "TEXT")]
     null: Option<String>,
     /// The zone of times without an offset, such as Europe/Berlin.
@@ -110,7 +112,7 @@ fn parse_pair(text: &str) -> Result<(String, String), &'static str> {
 }
 
 pub(crate) async fn run(remote: &RemoteFlags, flags: ImportFlags) -> anyhow::Result<String> {
-    let server = Server::connect(&remote.login.at(&remote.server)).await?;
+    let server = remote.connect_to_milvus_api().await?;
     let as_json = remote.json;
     let importing = tokio::task::spawn_blocking(move || import(&server, flags, as_json));
     // The Parquet decoder panics on some corrupt input.
@@ -123,11 +125,14 @@ fn import(server: &Server, flags: ImportFlags, as_json: bool) -> anyhow::Result<
         rows: flags.rows,
         columns: flags.columns,
     };
-    let (inputs, left_out) = holdfast_import::find(&flags.paths, &conversions)?;
     let name = match flags.collection {
         Some(name) => name,
+        None if flags.paths[0] == Path::new(STANDARD_INPUT) => {
+            bail!("standard input has no name for the collection: give --collection")
+        }
         None => collection_name(&std::path::absolute(&flags.paths[0])?.to_string_lossy()),
     };
+    let (inputs, left_out) = holdfast_import::find(&flags.paths, &conversions)?;
     let (database, collection) = split_collection(&name);
     let options = Options {
         database: database.map(str::to_owned),

@@ -6,6 +6,7 @@ use anyhow::{bail, ensure};
 use clap::Subcommand;
 use holdfast_admin::text::Table;
 use holdfast_admin::text::backups as backup_text;
+use holdfast_commands::RemoteFlags;
 use holdfast_proto::{
     admin::{JobId, JobInfo, ListJobs, method},
     backup::{self, BackupOutcome},
@@ -13,8 +14,6 @@ use holdfast_proto::{
 use holdfast_runtime::escape::one_line;
 use holdfast_types::Timestamp;
 use serde_json::{Value, json};
-
-use crate::cli::RemoteFlags;
 
 /// Polling interval for a job that is being cancelled.
 const ASK_PERIOD: Duration = Duration::from_millis(100);

@@ -1,15 +1,16 @@
-//! `holdfast keys`: shows and changes the keys of encrypted databases.
+//! `holdfast encryption`: shows and changes the keys of encrypted databases.
 
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use holdfast_admin::text::Table;
+use holdfast_commands::RemoteFlags;
 use holdfast_proto::admin::{self as pb, method};
 use holdfast_runtime::escape::one_line;
 use serde_json::{Value, json};
 
-use crate::{backups::remote::ProgressLine, cli::RemoteFlags, jobs::utc};
+use crate::{backups::remote::ProgressLine, jobs::utc};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -74,7 +75,7 @@ pub(crate) async fn run(flags: &RemoteFlags, command: KeysCommand) -> anyhow::Re
                 .await?
                 .root_keys;
             let text = format!(
-                "wrapped with {}; earlier backups need the earlier root keys: see `holdfast keys status`\n",
+                "wrapped with {}; earlier backups need the earlier root keys: see `holdfast encryption status`\n",
                 keys.join(", ")
             );
             return output(json!({ "root_keys": keys }), text);
@@ -100,11 +101,11 @@ pub(crate) async fn run(flags: &RemoteFlags, command: KeysCommand) -> anyhow::Re
     line.clear();
     ensure!(
         job.state == "completed",
-        "job {id} {}: {}; `holdfast keys encrypt` rewrites the remaining files",
+        "job {id} {}: {}; `holdfast encryption encrypt` rewrites the remaining files",
         job.state,
         job.detail
     );
-    let text = "the collections have the newest key; `holdfast keys status` shows what history and backups keep\n";
+    let text = "the collections have the newest key; `holdfast encryption status` shows what history and backups keep\n";
     output(json!({ "job": id }), text.to_owned())
 }
 

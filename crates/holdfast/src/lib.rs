@@ -9,13 +9,11 @@
 //! | `ctl`               | commands for operators of a cluster                               |
 //! | `backups`           | backups and restores                                              |
 //! | `import`            | loads files into a collection                                     |
-//! | `rows`              | searches and queries                                              |
 //! | `export`            | writes a collection to a file                                     |
 //! | `copy`              | copies collections from another server                            |
 //! | `changes`           | prints the changes of a collection                                |
 //! | `jobs`              | lists, shows and cancels jobs                                     |
 //! | `keys`              | shows and changes the keys of encrypted databases                 |
-//! | `region`            | shows the sites, and changes their roles                          |
 //! | `bootstrap`         | a server from a backup or from its object store                   |
 //! | `scrub`             | verifies and repairs stored objects                               |
 //! | `second_bucket`     | renews a second bucket that is refused                            |
@@ -51,10 +49,8 @@ mod keys;
 mod kubernetes;
 mod login;
 mod program;
-mod region;
 mod reload;
 mod roles;
-mod rows;
 mod scrub;
 mod second_bucket;
 mod server;

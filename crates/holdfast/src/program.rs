@@ -6,14 +6,18 @@ use anyhow::Context;
 use clap::FromArgMatches;
 use futures::future;
 use holdfast_admin::http;
+use holdfast_commands::{access, catalog, print, region, rows};
+use holdfast_members::retired::Retired;
 use holdfast_runtime::escape;
 use holdfast_settings::{Config, Kind, Sources, machine};
 
 use crate::{
     Host, backups, bootstrap, certs, changes, cli, copy, ctl, export, import, jobs, keys,
-    kubernetes, region, reload, rows, scrub, second_bucket, server, standalone, store_check, trim,
-    upgrade,
+    kubernetes, reload, scrub, second_bucket, server, standalone, store_check, trim, upgrade,
 };
+
+/// The exit code of a retired node, after which systemd does not start it again. It is `EX_CONFIG` of sysexits.h.
+const RETIRED: u8 = 78;
 
 /// Runs a command line, which begins with the program's name, and returns its exit code.
 pub fn main(host: &dyn Host, arguments: &[OsString]) -> u8 {
@@ -38,6 +42,7 @@ pub fn main(host: &dyn Host, arguments: &[OsString]) -> u8 {
             Err(failed) => error = error.context(failed),
         }
     }
+    let code = if error.is::<Retired>() { RETIRED } else { 1 };
     // Continuation lines are indented, so that none can be mistaken for a log line.
     let error = escape::lines(&format!("{error:#}"), "\n  ");
     // Ignored: if standard error is closed, there is nowhere else to report to.
@@ -45,7 +50,7 @@ pub fn main(host: &dyn Host, arguments: &[OsString]) -> u8 {
         &mut std::io::stderr(),
         format!("holdfast: {error}\n").as_bytes(),
     ));
-    1
+    code
 }
 
 fn run(host: &dyn Host, cli: cli::Cli) -> anyhow::Result<()> {
@@ -58,7 +63,7 @@ fn run(host: &dyn Host, cli: cli::Cli) -> anyhow::Result<()> {
             server::run(host, config)
         }),
         cli::Command::Cluster { dir, command } => {
-            runtime(Some(1))?.block_on(crate::cluster::run(&dir, command))
+            runtime(Some(1))?.block_on(Box::pin(crate::cluster::run(host, &dir, command)))
         }
         cli::Command::Ctl { cluster, command } => {
             answer(ctl::run(&cluster.or_default_server(), command))
@@ -71,16 +76,16 @@ fn run(host: &dyn Host, cli: cli::Cli) -> anyhow::Result<()> {
         } => answer(store_check::run(&flags)),
         cli::Command::Store {
             command: cli::StoreCommand::Trim(flags),
-        } => print(&runtime(None)?.block_on(trim::trim(&flags))?),
+        } => output(trim::trim(&flags)),
         cli::Command::Store {
             command: cli::StoreCommand::Purge(flags),
-        } => print(&runtime(None)?.block_on(trim::purge(&flags))?),
+        } => output(trim::purge(host, &flags)),
         cli::Command::Store {
             command: cli::StoreCommand::Erase(flags),
-        } => print(&runtime(None)?.block_on(trim::erase(&flags))?),
+        } => output(trim::erase(&flags)),
         cli::Command::Store {
             command: cli::StoreCommand::RenewSecondBucket(server),
-        } => print(&runtime(None)?.block_on(second_bucket::renew(&server))?),
+        } => output(second_bucket::renew(&server)),
         cli::Command::Backup { server, command } => answer(backups::backup(host, &server, command)),
         cli::Command::Restore { server, command } => {
             answer(backups::restore(host, &server, command))
@@ -90,19 +95,23 @@ fn run(host: &dyn Host, cli: cli::Cli) -> anyhow::Result<()> {
         cli::Command::Import { server, import } => {
             print(&runtime(None)?.block_on(import::run(&server, *import))?)
         }
-        cli::Command::Search { server, search } => {
-            print(&runtime(Some(1))?.block_on(rows::search(&server, &search))?)
+        cli::Command::Search { server, search } => output(rows::search(&server, &search)),
+        cli::Command::Query { server, query } => output(rows::query(&server, &query)),
+        cli::Command::Namespaces { server, list } => output(rows::namespaces(&server, &list)),
+        cli::Command::Delete { server, delete } => output(rows::delete(&server, &delete)),
+        cli::Command::Drop { server, drop } => output(rows::drop_collection(&server, &drop)),
+        cli::Command::Collections { server, command } => {
+            output(catalog::collections(&server, command))
         }
-        cli::Command::Query { server, query } => {
-            print(&runtime(Some(1))?.block_on(rows::query(&server, &query))?)
-        }
-        cli::Command::Namespaces { server, list } => {
-            print(&runtime(Some(1))?.block_on(rows::namespaces(&server, &list))?)
-        }
-        cli::Command::Drop { server, collection } => {
-            print(&runtime(Some(1))?.block_on(rows::drop_collection(&server, &collection))?)
-        }
-        cli::Command::Status(server) => answer(ctl::run(&server.into(), cli::CtlCommand::Status)),
+        cli::Command::Databases { server, command } => output(catalog::databases(&server, command)),
+        cli::Command::Aliases { server, command } => output(catalog::aliases(&server, command)),
+        cli::Command::Users { server, command } => output(access::users(&server, command)),
+        cli::Command::Roles { server, command } => output(access::roles(&server, command)),
+        cli::Command::ApiKeys { server, command } => output(access::api_keys(&server, command)),
+        cli::Command::Status(cluster) => answer(ctl::run(
+            &cluster.or_local_server(),
+            cli::CtlCommand::Status,
+        )),
         cli::Command::Copy { server, copy } => answer(copy::run(server, *copy)),
         cli::Command::Changes { server, changes } => {
             runtime(None)?.block_on(changes::run(&server, changes))
@@ -111,14 +120,10 @@ fn run(host: &dyn Host, cli: cli::Cli) -> anyhow::Result<()> {
             answer(backups::history(host, &server, history))
         }
         cli::Command::Jobs { server, command } => {
-            print(&runtime(None)?.block_on(jobs::run(&server, command.unwrap_or_default()))?)
+            output(jobs::run(&server, command.unwrap_or_default()))
         }
-        cli::Command::Keys { server, command } => {
-            print(&runtime(None)?.block_on(keys::run(&server, command))?)
-        }
-        cli::Command::Upgrade { server, command } => {
-            print(&runtime(None)?.block_on(upgrade::run(&server, command))?)
-        }
+        cli::Command::Encryption { server, command } => output(keys::run(&server, command)),
+        cli::Command::Upgrade { server, command } => output(upgrade::run(&server, command)),
         cli::Command::Region { server, command } => answer(region::run(&server, command)),
         cli::Command::Bootstrap(flags) => answer(bootstrap::run(&flags)),
         cli::Command::Kubernetes { command } => {
@@ -191,6 +196,11 @@ fn serve<F: Future<Output = anyhow::Result<()>>>(
     runtime.block_on(both).factor_first().0
 }
 
+/// Runs a command that only calls a server, and prints its output.
+fn output(command: impl Future<Output = anyhow::Result<String>>) -> anyhow::Result<()> {
+    print(&runtime(Some(1))?.block_on(Box::pin(command))?)
+}
+
 /// Runs a command, and prints its output even if the command then fails.
 fn answer(
     command: impl Future<Output = anyhow::Result<(String, anyhow::Result<()>)>>,
@@ -218,16 +228,4 @@ fn runtime(threads: Option<usize>) -> anyhow::Result<tokio::runtime::Runtime> {
         .thread_name("holdfast-io")
         .build()
         .context("cannot start the async runtime")
-}
-
-/// Writes to standard output, without terminal control characters. A reader that has closed the
-/// pipe is not an error.
-pub(crate) fn print(text: &str) -> anyhow::Result<()> {
-    let text = escape::lines(text, "\n");
-    match std::io::Write::write_all(&mut std::io::stdout(), text.as_bytes()) {
-        Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
-            Err(error).context("standard output")
-        }
-        _ => Ok(()),
-    }
 }

@@ -468,6 +468,7 @@ impl Process<'_> {
             proxy: proxy.with_sites(Arc::new(region.clone())),
             config: shared_config,
             meta: Arc::clone(meta),
+            etcd: cluster.map(|cluster| Arc::clone(&cluster.metadata.etcd)),
             gate: Arc::clone(&self.gate),
             reporter,
             channels,

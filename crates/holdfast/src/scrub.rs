@@ -4,11 +4,12 @@ use anyhow::anyhow;
 use bytesize::ByteSize;
 use clap::Args;
 use holdfast_admin::scrub::Scrubbed;
+use holdfast_commands::RemoteFlags;
 use holdfast_proto::admin::{ScrubStoreRequest, method::CLUSTER_SCRUB_STORE};
 use holdfast_runtime::escape::one_line;
 use holdfast_types::counted;
 
-use crate::cli::{RemoteFlags, parse_size};
+use crate::cli::parse_size;
 
 #[derive(Debug, Args)]
 pub(crate) struct ScrubFlags {

@@ -1,8 +1,7 @@
 //! `holdfast store renew-second-bucket`: ends the refusal of a second bucket.
 
+use holdfast_commands::RemoteFlags;
 use holdfast_proto::admin::{Empty, method::CLUSTER_RENEW_SECOND_BUCKET};
-
-use crate::cli::RemoteFlags;
 
 /// Runs the command. Returns its output.
 pub(crate) async fn renew(server: &RemoteFlags) -> anyhow::Result<String> {
@@ -14,6 +13,6 @@ pub(crate) async fn renew(server: &RemoteFlags) -> anyhow::Result<String> {
     }
     Ok(format!(
         "the refused copy is kept in {kept}, where `holdfast bootstrap` can read it until you delete it\n\
-         a new copy is being made: see `holdfast ctl status`\n"
+         a new copy is being made: see `holdfast status`\n"
     ))
 }

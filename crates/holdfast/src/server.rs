@@ -11,7 +11,11 @@ use std::{future::pending, net::SocketAddr, sync::Arc, time::Duration};
 use anyhow::Context;
 use holdfast_admin::requirements::{log_node_problems, restart_blockers};
 use holdfast_members::connectivity::Connectivity;
-use holdfast_members::{Member, Registration, occupant::take_name};
+use holdfast_members::{
+    Member, Registration,
+    occupant::take_name,
+    retired::{self, until_retired},
+};
 use holdfast_node_rpc as rpc;
 use holdfast_process::log_node;
 use holdfast_process::{
@@ -142,9 +146,18 @@ pub(crate) async fn run(host: &dyn Host, config: Config) -> anyhow::Result<()> {
     // The whole startup, until requests are served. A signal can interrupt it at any point.
     let opening = async {
         let etcd = Arc::clone(&etcd);
+        if let Some(retired) = retired::check(&*etcd, &config.node).await.context("etcd")? {
+            return Err(retired.into());
+        }
+        let following = {
+            let etcd = Arc::clone(&etcd);
+            async move { etcd.follow_members().await }
+        };
+        drop(shutdown.spawn(shutdown.token().run_until_cancelled_owned(following)));
         let metadata = Metadata::open(Arc::clone(&etcd), &config, &data, problem).await?;
         let cluster = metadata.cluster;
         let serves = public.as_ref().map(TcpListener::local_addr).transpose()?;
+        log_node::create_shared_folder(&etcd, &config).await?;
         let clock = timekeeping::open(&data.clock());
         let fence = site::fence(&config, metadata.mirrored.clone(), Arc::clone(&clock))?;
         let meta = fence.store();
@@ -176,7 +189,12 @@ pub(crate) async fn run(host: &dyn Host, config: Config) -> anyhow::Result<()> {
         let watching = watch_quorum(Arc::clone(&meta), transport.connector.clone(), sender);
         drop(shutdown.spawn(shutdown.token().run_until_cancelled_owned(watching)));
         let watched = quorum.clone();
-        endpoints.set_restart_blockers(move || restart_blockers(&watched));
+        let asked = Arc::clone(&etcd);
+        endpoints.set_restart_blockers(move || {
+            let quorum = watched.clone();
+            let etcd = Arc::clone(&asked);
+            Box::pin(async move { restart_blockers(&quorum, &etcd.health().await) })
+        });
         let Some(rpc) = rpc else {
             let name = config.node.clone();
             endpoints.set_missing(move || log_node_problems(&name, &quorum));
@@ -281,6 +299,10 @@ pub(crate) async fn run(host: &dyn Host, config: Config) -> anyhow::Result<()> {
                 ended = until_end(&mut serving.logs) => ended.context("log-node"),
                 ended = serving_http => ended.context("http").and_then(|r| r.context("http")),
                 never = registering => never,
+                retired = until_retired(&*etcd, &config.node) => {
+                    delay = config.shutdown_delay;
+                    Err(retired.into())
+                }
                 went_back = watch_etcd(&etcd, problem) => Err(went_back.into()),
                 unknown = until_unknown_level(&etcd) => Err(unknown),
             }

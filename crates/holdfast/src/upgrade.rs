@@ -1,18 +1,37 @@
 //! `holdfast upgrade`: shows the format level of a server, or raises it.
 
 use holdfast_admin::text::Table;
+use holdfast_commands::RemoteFlags;
 use holdfast_proto::admin::{UpgradeRequest, UpgradeStatus, method};
 use serde_json::json;
 
-use crate::cli::{RemoteFlags, UpgradeCommand};
+use crate::cli::UpgradeCommand;
 
 /// Runs the command. Returns its output.
 pub(crate) async fn run(flags: &RemoteFlags, command: UpgradeCommand) -> anyhow::Result<String> {
+    let client = flags.connect().await?;
     let method = match command {
         UpgradeCommand::Status => method::UPGRADE_STATUS,
-        UpgradeCommand::Finish => method::UPGRADE_FINISH,
+        UpgradeCommand::Finish(confirm) => {
+            let effect = async {
+                let status = client
+                    .call(method::UPGRADE_STATUS, UpgradeRequest {})
+                    .await?;
+                let level = status.newest_level;
+                if status.level >= level {
+                    return Ok(as_text(&status) + "There is nothing to finish.");
+                }
+                Ok(format!(
+                    "{}This raises the store to level {level}, which no earlier release can open.",
+                    as_text(&status)
+                ))
+            };
+            if !confirm.allows(flags.json, effect).await? {
+                return Ok(String::new());
+            }
+            method::UPGRADE_FINISH
+        }
     };
-    let client = flags.connect().await?;
     let status = client.call(method, UpgradeRequest {}).await?;
     Ok(if flags.json {
         as_json(&status)

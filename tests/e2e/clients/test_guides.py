@@ -1,6 +1,6 @@
 """The examples of the guides run, and print what the guides show.
 
-The `python` and `sh` blocks of a page run in order, in one namespace and one folder. A `text` block directly below one
+The `python`, `js` and `sh` blocks of a page run in order, in one namespace and one folder. A `text` block directly below one
 is its output, in which `…` stands for any text. The line `<!-- not run: REASON -->` above a block leaves it out.
 """
 
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.process
 TESTED_ELSEWHERE = ("console", "moving-in")
 GUIDES = sorted(page for page in PROJECT.glob("docs/guides/*.md") if page.stem not in TESTED_ELSEWHERE)
 EXAMPLE = re.compile(
-    r"^(?P<not_run><!-- not run: [^\n]+ -->\n+)?```(?P<language>python|sh)\n(?P<code>.*?)^```\n"
+    r"^(?P<not_run><!-- not run: [^\n]+ -->\n+)?```(?P<language>python|js|sh)\n(?P<code>.*?)^```\n"
     r"(?:\n```text\n(?P<shown>.*?)^```\n)?",
     re.DOTALL | re.MULTILINE,
 )
@@ -59,6 +59,7 @@ def run(page, guides_server, start_server, holdfast, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     env = inherited_environment()
     env |= {"PATH": f"{tmp_path}:{os.environ['PATH']}", "HOLDFAST_SERVER": guides_server.grpc_address}
+    env["NODE_PATH"] = str(PROJECT / "tests/node/node_modules")
     namespace = {}
 
     def run(language, code):
@@ -68,7 +69,7 @@ def run(page, guides_server, start_server, holdfast, tmp_path, monkeypatch):
             with redirect_stdout(io.StringIO()) as printed:
                 exec(code, namespace)
             return printed.getvalue()
-        command = ["bash", "-euo", "pipefail", "-c", code]
+        command = ["node", "-e", code] if language == "js" else ["bash", "-euo", "pipefail", "-c", code]
         done = subprocess.run(command, env=env, input="", capture_output=True, text=True, check=False)
         assert done.returncode == 0, code + done.stdout + done.stderr
         return done.stdout

@@ -408,7 +408,7 @@ def test_without_authentication_everything_goes_on_working(start_server):
 
 def test_the_set_up_of_the_documentation_works(start_server, tmp_path):
     text = (PROJECT / "docs" / "security.md").read_text()
-    commands, check, create_key, _ = re.findall(r"```sh\n(.*?)```", text, re.DOTALL)
+    commands, check, create_key = re.findall(r"```sh\n(.*?)```", text, re.DOTALL)
     session = "".join(re.findall(r"```python\n(.*?)```", text, re.DOTALL))
     settings, _, rest = commands.partition("holdfast standalone")
     assert not rest.strip()
@@ -433,5 +433,5 @@ def test_the_set_up_of_the_documentation_works(start_server, tmp_path):
 
     assert run([sys.executable, "-c"], session) == "['books']\n"
     assert "tier" in run(["bash", "-euc"], binary + check)
-    assert '"key":"hf_' in run(["bash", "-euc"], create_key.replace("-u root", '-u "$(cat token)"'))
+    assert "once: hf_" in run(["bash", "-euc"], binary + create_key)
     wait_until("it is audited", lambda: '"call":"CreateCredential"' in (tmp_path / "audit.log").read_text())

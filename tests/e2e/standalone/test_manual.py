@@ -57,13 +57,15 @@ def test_the_tutorial_prints_what_it_shows(tmp_path, request):
     if subprocess.run(["unshare", "--net", "ip", "link"], capture_output=True, check=False).returncode != 0:
         pytest.skip("a network namespace needs root and iproute2")
     (_, serve), *blocks = re.findall(r"```(\w*)\n(.*?)```", (PROJECT / "docs/tutorial.md").read_text(), re.DOTALL)
-    # One Python session, which pauses for the commands.
-    program, shown = "import subprocess, sys\n", ""
-    for language, text in blocks:
+    # One Python session, which pauses for the commands. Their output counts where the page shows it.
+    program, shown = "import os, subprocess, sys\n", ""
+    for (language, text), (following, _) in zip(blocks, [*blocks[1:], ("", "")], strict=True):
         if language == "python":
             program += text
         elif language == "sh":
-            program += f"subprocess.run(['bash', '-euo', 'pipefail', '-c', {text!r}], stdout=sys.stderr, check=True)\n"
+            output = "None" if following == "text" else "sys.stderr"
+            program += f"subprocess.run(['bash', '-euo', 'pipefail', '-c', {text!r}], stdout={output}, check=True)\n"
+            program += f"os.environ.update({re.findall(r'(?m)^export (.+?)=(.+)$', text)})\n"
         else:
             shown += text
 
@@ -79,4 +81,5 @@ def test_the_tutorial_prints_what_it_shows(tmp_path, request):
 
     wait_until("the server is ready", is_ready, timeout=90)
     beside_server = ["nsenter", "--net", f"--target={server.process.pid}"]
-    assert run(*beside_server, sys.executable, "-c", program, cwd=tmp_path, env=env) == shown
+    printed = run(*beside_server, sys.executable, "-u", "-c", program, cwd=tmp_path, env=env)
+    assert re.sub(r"--at \S+", "--at …", printed) == shown

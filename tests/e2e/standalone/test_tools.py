@@ -1,4 +1,4 @@
-"""What tools show of a standalone server: the times that Attu computes, and `holdfast ctl status`."""
+"""What tools show of a standalone server: the times that Attu computes, and `holdfast status`."""
 
 import json
 import time

@@ -9,6 +9,7 @@ use std::{
 use anyhow::bail;
 use holdfast_admin::text::backups as backup_text;
 use holdfast_client::Client;
+use holdfast_commands::RemoteFlags;
 use holdfast_proto::{
     admin::{JobId, method},
     backup::{self, BackupJob, BackupOutcome, BackupReport, BackupTask, Problem},
@@ -16,7 +17,7 @@ use holdfast_proto::{
 use holdfast_types::backup::BackupProgress;
 use tonic::{Code, Status};
 
-use crate::{Host, cli::RemoteFlags};
+use crate::Host;
 
 /// Polling interval for a task: short at first, because many tasks finish quickly. It grows by a
 /// sixty-fourth, which is the most that waiting adds to a longer task.
@@ -26,7 +27,7 @@ const ASK_MAX: Duration = Duration::from_millis(500);
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// Runs a task on a server. Ctrl-C cancels it there.
-pub(super) async fn run(
+pub(crate) async fn run(
     host: &dyn Host,
     flags: &RemoteFlags,
     task: BackupTask,

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use holdfast_client::{Address, Client};
+use holdfast_commands::{ConfirmFlags, split_collection};
 use holdfast_meta::DEFAULT_DATABASE;
 use holdfast_proto::backup::{BackupName, BackupScope, NewBackup};
 use holdfast_runtime::{Clock, SystemClock};
@@ -11,70 +11,10 @@ use holdfast_types::{Timestamp, backup::DeleteId};
 
 use crate::backups::schedules::ScheduleCommand;
 
-/// The heading in `--help` of the flags that all commands share.
-pub(super) const CONNECTION: &str = "Connection";
 /// The placeholder for a backup argument in `--help`.
 const BACKUP: &str = "[LOCATION/]NAME";
 const BACKUP_HELP: &str = "The backup, such as /mnt/backups/nightly, s3://bucket/prefix/nightly, or offsite/nightly for a \
     location in the server's settings. A name alone is a backup in the server's own store";
-
-/// Selects the server that runs a command.
-#[derive(Debug, Args)]
-pub(crate) struct RemoteFlags {
-    /// Address of the public gRPC API of a standalone server, or of any proxy of a cluster. A Unix
-    /// socket is named as unix:PATH.
-    #[arg(
-        long,
-        value_name = "HOST:PORT",
-        global = true,
-        help_heading = CONNECTION,
-        env = "HOLDFAST_SERVER",
-        default_value = "127.0.0.1:19530"
-    )]
-    pub(crate) server: String,
-    #[command(flatten)]
-    pub(crate) login: LoginFlags,
-    /// Print JSON.
-    #[arg(long, global = true, display_order = 900)]
-    pub(crate) json: bool,
-}
-
-impl RemoteFlags {
-    pub(crate) async fn connect(&self) -> anyhow::Result<Client> {
-        Client::connect(self.login.at(&self.server)).await
-    }
-}
-
-/// The login and the certificates for --server.
-#[derive(Debug, Args)]
-pub(crate) struct LoginFlags {
-    /// File with `user:password`, an API key or a JWT.
-    #[arg(long, value_name = "FILE", help_heading = CONNECTION, global = true, env = "HOLDFAST_TOKEN_FILE")]
-    pub(crate) token_file: Option<PathBuf>,
-    /// CAs of the server's certificate, in PEM, if it requires TLS.
-    #[arg(long, value_name = "FILE", help_heading = CONNECTION, global = true, env = "HOLDFAST_CA_FILE")]
-    pub(crate) ca_file: Option<PathBuf>,
-    /// Client certificate, in PEM, if the server requires one.
-    #[arg(long, value_name = "FILE", help_heading = CONNECTION, global = true, requires_all = ["key_file", "ca_file"])]
-    cert_file: Option<PathBuf>,
-    /// Private key of --cert-file.
-    #[arg(long, value_name = "FILE", help_heading = CONNECTION, global = true, requires = "cert_file")]
-    key_file: Option<PathBuf>,
-}
-
-impl LoginFlags {
-    pub(crate) fn at(&self, server: &str) -> Address {
-        Address {
-            uri: server.to_owned(),
-            token_file: self.token_file.clone(),
-            ca_file: self.ca_file.clone(),
-            server_name: None,
-            identity: self.cert_file.clone().zip(self.key_file.clone()),
-            flags: "--",
-            is_holdfast: true,
-        }
-    }
-}
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
@@ -124,6 +64,8 @@ pub(crate) enum BackupCommand {
     Delete {
         #[command(flatten)]
         backup: Named,
+        #[command(flatten)]
+        confirm: ConfirmFlags,
     },
 }
 
@@ -344,6 +286,17 @@ pub(crate) struct Source {
     pub(crate) ttl: TtlFlag,
 }
 
+impl From<BackupName> for Source {
+    fn from(backup: BackupName) -> Self {
+        Self {
+            from: Some(backup),
+            at: None,
+            rate: None,
+            ttl: TtlFlag { drop_ttl: false },
+        }
+    }
+}
+
 /// The flag that keeps restored rows from expiring.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct TtlFlag {
@@ -413,22 +366,13 @@ pub(crate) struct BootstrapFlags {
     #[arg(long)]
     pub(crate) isolated: bool,
     /// Do nothing, and succeed, unless the data directory is empty: for a step before every start.
-    #[arg(long, requires = "data_dir")]
+    #[arg(long, requires = "data_dir", conflicts_with = "dry_run")]
     pub(crate) if_empty: bool,
     /// Leave out the users, roles, privilege groups and API keys of a backup.
     #[arg(long, requires = "data_dir")]
     pub(crate) no_users: bool,
-    /// Only show what would be recovered, and fail if something is missing. Nothing is written.
-    #[arg(long, conflicts_with = "if_empty")]
-    pub(crate) dry_run: bool,
-}
-
-/// The database and the name in `database.name` or `name`.
-pub(crate) fn split_collection(text: &str) -> (Option<&str>, &str) {
-    match text.split_once('.') {
-        Some((database, name)) => (Some(database), name),
-        None => (None, text),
-    }
+    #[command(flatten)]
+    pub(crate) confirm: ConfirmFlags,
 }
 
 fn parse_collection(text: &str) -> Result<BackupScope, &'static str> {

@@ -3,19 +3,24 @@
 use clap::{Command, Subcommand};
 
 /// The headings of `--help`, each with its commands. Commands in no group are listed last.
-const GROUPS: [(&str, &str); 4] = [
+const GROUPS: [(&str, &str); 6] = [
     ("Run a server", "standalone server cluster config certs"),
     (
         "Work with data",
-        "import search query namespaces export copy changes drop",
+        "import search query delete export copy changes",
     ),
+    (
+        "Organise data",
+        "collections namespaces databases aliases drop",
+    ),
+    ("Control access", "users roles api-keys"),
     (
         "Back up and recover",
         "backup restore history branch bootstrap",
     ),
     (
         "Operate",
-        "status health jobs ctl store keys region upgrade",
+        "status health jobs ctl store encryption region upgrade",
     ),
 ];
 

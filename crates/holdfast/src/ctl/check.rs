@@ -90,7 +90,7 @@ pub(super) async fn run(
 }
 
 /// The verdict, each concern with its remedy, and how to recover.
-pub(super) fn verdict_text(verdict: &Verdict) -> String {
+pub(crate) fn verdict_text(verdict: &Verdict) -> String {
     let state = match verdict.state {
         Safety::Safe => "SAFE",
         Safety::Unknown => "UNKNOWN",

@@ -3,10 +3,10 @@
 #[cfg(test)]
 mod tests;
 
-use anyhow::anyhow;
+use anyhow::{Context, anyhow};
 use holdfast_admin::text::Table;
 use holdfast_admin::text::status::print_damaged;
-use holdfast_admin::wal::DamagedLog;
+use holdfast_admin::wal::{DamagedLog, UNCONFIRMED};
 use holdfast_proto::admin::{self as pb, method};
 use holdfast_types::{counted, shell::operand};
 use serde_json::Value;
@@ -16,6 +16,29 @@ use crate::cli::{ClusterFlags, WalCommand};
 
 /// Maximum number of segments that are listed by number.
 const LISTED_MAX: usize = 8;
+
+/// Whether a command goes on. One that gives up a disk first shows what may be lost.
+pub(super) async fn is_confirmed(
+    flags: &ClusterFlags,
+    command: &WalCommand,
+) -> anyhow::Result<bool> {
+    let WalCommand::GiveUp { disk, confirm } = command else {
+        return Ok(true);
+    };
+    let effect = async {
+        let unconfirmed = pb::GiveUpDisk {
+            disk: disk.clone(),
+            confirm: false,
+        };
+        let refusal = flags.call(method::WAL_GIVE_UP, unconfirmed).await.err();
+        let refusal = refusal.context("the server has not asked for a confirmation")?;
+        match refusal.to_string().split_once(UNCONFIRMED) {
+            Some((losses, _)) => Ok(format!("{losses}This gives up the disk for good.")),
+            None => Err(refusal),
+        }
+    };
+    confirm.allows(flags.json, effect).await
+}
 
 /// Runs a command. Returns its answer, and an error if that is incomplete or tells of damage.
 pub(super) async fn run(
@@ -77,8 +100,10 @@ pub(super) async fn run(
             json = flags.call(method::WAL_FORGET, name).await?;
             format!("{node} is no longer a log-node of this cluster\n")
         }
-        WalCommand::GiveUp { disk, yes } => {
-            let disk = pb::GiveUpDisk { disk, confirm: yes };
+        WalCommand::GiveUp { disk, confirm } => {
+            // A script without --yes gets the server's refusal, which says what may be lost.
+            let confirm = confirm.yes || confirm.shows_effect();
+            let disk = pb::GiveUpDisk { disk, confirm };
             json = flags.call(method::WAL_GIVE_UP, disk).await?;
             cell(&json["description"])
                 + "The disk is given up. A log-node that starts with it will be refused.\n"

@@ -31,6 +31,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(70);
 pub struct ClusterClient {
     /// The metadata store.
     pub store: Arc<dyn MetaStore>,
+    /// Direct access to etcd, for the health of its members.
+    pub(crate) etcd: Option<Arc<EtcdStore>>,
     http: HttpClient,
     pub(crate) log_nodes: TcpConnect,
 }
@@ -42,7 +44,11 @@ impl ClusterClient {
     /// etcd does not answer, or a certificate can't be read.
     pub async fn connect(config: &Config) -> anyhow::Result<Self> {
         let store = EtcdStore::connect(config.etcd.clone()).await;
-        Self::new(Arc::new(store.context("etcd")?), config)
+        let store = Arc::new(store.context("etcd")?);
+        Ok(Self {
+            etcd: Some(Arc::clone(&store)),
+            ..Self::new(store, config)?
+        })
     }
 
     /// Uses a metadata store that is already open.
@@ -54,6 +60,7 @@ impl ClusterClient {
         let connector = Connector::new(peers, &config.peer_tls).map_err(anyhow::Error::msg);
         Ok(Self {
             store,
+            etcd: None,
             http: HttpClient::new(&config.tls)?,
             log_nodes: TcpConnect::new(connector.context("peer_tls")?),
         })

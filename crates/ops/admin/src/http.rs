@@ -8,6 +8,8 @@ use reqwest::{Client, Method, RequestBuilder, Response, StatusCode, header, redi
 
 /// The connect timeout, and the default timeout for a response.
 const TIMEOUT: Duration = Duration::from_secs(2);
+/// Before a process allows a restart, it asks every member of etcd, and waits for those that are down.
+const RESTART_CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sends requests with TLS where a process requires it, and with a login if there is one.
 #[derive(Clone)]
@@ -94,12 +96,23 @@ pub async fn check(
     address: impl ToString,
     for_restart: bool,
 ) -> anyhow::Result<String> {
-    let path = if for_restart {
-        "/readyz?restart=true"
+    let (path, timeout) = if for_restart {
+        ("/readyz?restart=true", RESTART_CHECK_TIMEOUT)
     } else {
-        "/readyz"
+        ("/readyz", client.read_timeout)
     };
-    client.get(&address.to_string(), path).await
+    let request = client
+        .request(Method::GET, &address.to_string(), path)
+        .await?;
+    body(request.timeout(timeout).send().await?).await
+}
+
+/// Whether a process runs at `address`, ready or not.
+pub async fn answers(address: String) -> bool {
+    match HttpClient::new(&tls::Options::default()) {
+        Ok(client) => client.get(&address, "/healthz").await.is_ok(),
+        Err(_) => false,
+    }
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@
 //! | [`wal`]          | inspects the quorum log, and removes log-nodes and their disks |
 //! | [`export`]       | writes a collection to a file                                  |
 //! | `upload`         | imports the files in a request                                 |
-//! | [`rows`]         | searches and queries for the command line                      |
+//! | [`rows`]         | searches, queries and deletes for the command line             |
 //! | [`scrub`]        | verifies and repairs the stores of all sites                   |
 //! | [`upgrade`]      | shows the format level, and raises it                          |
 //! | [`report`]       | what one process reports about its own work                    |

@@ -148,7 +148,7 @@ fn check_drainable(
 ) -> anyhow::Result<()> {
     let Some(member) = members.iter().find(|member| &*member.node == node) else {
         bail!(
-            "there is no node {node}: holdfast ctl status lists them; for a log-node: holdfast ctl wal drain {}",
+            "there is no node {node}: holdfast status lists them; for a log-node: holdfast ctl wal drain {}",
             operand(node)
         );
     };
@@ -190,7 +190,7 @@ pub async fn move_channel(
     let named = members.iter().find(|member| &*member.node == node);
     ensure!(
         named.is_some_and(|member| member.has(MemberRole::StreamNode)),
-        "there is no stream-node {node}: holdfast ctl status lists them"
+        "there is no stream-node {node}: holdfast status lists them"
     );
     ensure!(
         !overrides.drained.contains(node),
@@ -199,12 +199,12 @@ pub async fn move_channel(
     );
     ensure!(
         named.is_some_and(|member| !member.leaving),
-        "{node} is stopping, or unreachable: see holdfast ctl status"
+        "{node} is stopping, or unreachable: see holdfast status"
     );
     let known = holdfast_meta::keys::channel_epoch(ChannelId(channel));
     ensure!(
         store.get(&known).await?.is_some(),
-        "there is no channel {channel}: holdfast ctl status lists them"
+        "there is no channel {channel}: holdfast status lists them"
     );
     let key = overrides::owner_key(ChannelId(channel));
     let value = Bytes::copy_from_slice(node.as_bytes());

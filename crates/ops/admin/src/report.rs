@@ -37,7 +37,7 @@ pub struct Report {
     pub(crate) damaged_objects: usize,
     /// Descriptions of the first few damaged objects.
     pub(crate) damage: Vec<String>,
-    /// The cluster members that the process knows. `holdfast ctl status` uses them while etcd is
+    /// The cluster members that the process knows. `holdfast status` uses them while etcd is
     /// unavailable.
     pub(crate) members: Vec<MemberReport>,
     /// The address of the public API, if it requires no authentication.

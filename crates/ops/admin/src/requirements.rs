@@ -12,6 +12,7 @@ use std::sync::{
 
 use holdfast_members::probes::{Findings, Reachability};
 use holdfast_members::{CoordinatorWatch, Member, MemberRole, Members, Owners};
+use holdfast_meta_etcd::health::{Health, MemberState};
 use holdfast_query_node::QueryNodeService;
 use holdfast_quorum_wal::write_quorum::WriteQuorum;
 use holdfast_types::ChannelId;
@@ -161,13 +162,25 @@ fn own_log_node_problem(
 }
 
 /// Reasons why a rolling restart must wait, although the cluster may serve its clients.
-pub fn restart_blockers(quorum: &watch::Receiver<Option<WriteQuorum>>) -> Vec<String> {
+pub fn restart_blockers(
+    quorum: &watch::Receiver<Option<WriteQuorum>>,
+    etcd: &Health,
+) -> Vec<String> {
     let Some(quorum) = &*quorum.borrow() else {
         return vec!["the log-nodes have not answered yet".to_owned()];
     };
     let failing = quorum.failing.iter();
     let failing = failing.map(|node| format!("log-node {node} takes no writes"));
-    quorum.problem.iter().cloned().chain(failing).collect()
+    let mut blockers: Vec<String> = quorum.problem.iter().cloned().chain(failing).collect();
+    match etcd {
+        // A machine that is restarted may also run a member, and etcd would then lose its quorum.
+        Ok(members) => {
+            let down = members.iter().filter(|it| it.state == MemberState::Down);
+            blockers.extend(down.map(|it| format!("etcd member {} is down", it.name)));
+        }
+        Err(problem) => blockers.push(format!("etcd does not answer: {problem}")),
+    }
+    blockers
 }
 
 #[cfg(test)]
@@ -175,6 +188,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use holdfast_members::{ActiveCoordinator, CoordinatorElection, Owner};
+    use holdfast_meta_etcd::health::MemberHealth;
     use holdfast_types::Epoch;
 
     use super::*;
@@ -274,7 +288,29 @@ mod tests {
         let roles = [MemberRole::Proxy, MemberRole::StreamNode];
         let node = requirements(&roles, &others(), lost(true));
         assert_eq!(node.missing(), [""; 0]);
-        assert_eq!(restart_blockers(&node.quorum), ["no write"]);
+        assert_eq!(
+            restart_blockers(&node.quorum, &Ok(Vec::new())),
+            ["no write"]
+        );
+    }
+
+    #[test]
+    fn a_rolling_restart_waits_for_every_member_of_etcd_that_has_a_vote() {
+        let quorum = watch::channel(Some(WriteQuorum::default())).1;
+        let with = |state| {
+            let member = MemberHealth {
+                name: "e".to_owned(),
+                address: String::new(),
+                state,
+            };
+            restart_blockers(&quorum, &Ok(vec![member]))
+        };
+        assert_eq!(with(MemberState::Down), ["etcd member e is down"]);
+        for state in [MemberState::Ok, MemberState::Learner, MemberState::Unknown] {
+            assert_eq!(with(state), [""; 0]);
+        }
+        let silent = restart_blockers(&quorum, &Err("no leader".to_owned()));
+        assert_eq!(silent, ["etcd does not answer: no leader"]);
     }
 
     #[test]

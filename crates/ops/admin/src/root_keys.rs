@@ -121,7 +121,7 @@ impl AdminService {
                 return Err(Failure::new(
                     Code::Unavailable,
                     format!(
-                        "database {} is rewrapped here, but not usable everywhere ({}). Keep the earlier root keys until `holdfast keys status` shows that nothing needs them",
+                        "database {} is rewrapped here, but not usable everywhere ({}). Keep the earlier root keys until `holdfast encryption status` shows that nothing needs them",
                         database.name,
                         lacking.join("; ")
                     ),

@@ -1,4 +1,4 @@
-//! Searches and queries for the command line, with rows as JSON objects.
+//! Searches, queries and deletes for the command line, with rows as JSON objects.
 
 use anyhow::{Context, bail, ensure};
 use holdfast_client::{
@@ -10,12 +10,12 @@ use holdfast_proto::{
     kv::pair,
     milvus::{
         common::{ConsistencyLevel, DslType, PlaceholderGroup, PlaceholderValue},
-        milvus::{SearchRequest, search_request::SearchInput},
+        milvus::{AllocTimestampRequest, QueryRequest, SearchRequest, search_request::SearchInput},
         schema::FieldData,
     },
 };
 use holdfast_row_files::answer_rows;
-use holdfast_types::{CollectionSchema, DataType, FieldSchema, schema::DYNAMIC_FIELD};
+use holdfast_types::{CollectionSchema, DataType, FieldSchema, Timestamp, schema::DYNAMIC_FIELD};
 use prost::Message;
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -42,6 +42,23 @@ pub struct Selection {
     pub limit: u64,
 }
 
+impl Selection {
+    /// The rows that match, for a caller that reads no fields.
+    #[must_use]
+    pub fn of(namespace: Option<String>, filter: String) -> Self {
+        Self {
+            namespace,
+            filter,
+            fields: Vec::new(),
+            limit: 0,
+        }
+    }
+
+    fn to_query(&self, at: Collection<'_>) -> QueryRequest {
+        request!(QueryRequest, at, expr: self.filter.clone(), namespace: self.namespace.clone())
+    }
+}
+
 /// A row that a search has found, in the form that pymilvus gives it.
 #[derive(Clone, Debug, Serialize)]
 pub struct Hit {
@@ -58,7 +75,7 @@ pub struct Hit {
 /// # Errors
 /// The server refuses a call.
 pub async fn query(at: Collection<'_>, selection: &Selection) -> anyhow::Result<(Vec<Row>, u64)> {
-    let output = Output::new(&schema(at).await?, &selection.fields);
+    let output = Output::new(&schema(at, selection).await?, &selection.fields);
     let query = request!(QueryRequest, at,
         expr: selection.filter.clone(),
         namespace: selection.namespace.clone(),
@@ -69,7 +86,7 @@ pub async fn query(at: Collection<'_>, selection: &Selection) -> anyhow::Result<
     let rows = output.rows(at.server.call(query).await?.fields_data)?;
     let total = match rows.len() as u64 {
         all if all < selection.limit => all,
-        _ => count(at, selection).await?,
+        _ => described::count(at.server, selection.to_query(at)).await?,
     };
     Ok((rows, total))
 }
@@ -79,24 +96,52 @@ pub async fn query(at: Collection<'_>, selection: &Selection) -> anyhow::Result<
 /// # Errors
 /// The server refuses the call.
 pub async fn count(at: Collection<'_>, selection: &Selection) -> anyhow::Result<u64> {
-    let query = request!(QueryRequest, at,
-        expr: selection.filter.clone(),
-        namespace: selection.namespace.clone(),
-    );
-    described::count(at.server, query).await
+    schema(at, selection).await?;
+    described::count(at.server, selection.to_query(at)).await
 }
 
-/// Drops a collection.
+/// What a delete has done.
+#[derive(Clone, Copy, Debug)]
+pub struct Deleted {
+    /// The number of rows.
+    pub rows: u64,
+    /// A moment at which they still existed.
+    pub before: Timestamp,
+}
+
+/// Deletes the rows that match.
 ///
 /// # Errors
-/// The collection does not exist, or the server refuses the call.
-pub async fn drop_collection(at: Collection<'_>) -> anyhow::Result<()> {
-    // Check that the collection exists, because the drop succeeds even for a mistyped name.
-    schema(at).await?;
-    at.server
-        .call(request!(DropCollectionRequest, at))
-        .await
-        .map(drop)
+/// The server refuses a call.
+pub async fn delete(at: Collection<'_>, selection: &Selection) -> anyhow::Result<Deleted> {
+    schema(at, selection).await?;
+    let before = moment_now(at, selection).await?;
+    let delete = request!(DeleteRequest, at,
+        expr: selection.filter.clone(),
+        namespace: selection.namespace.clone(),
+        consistency_level: ConsistencyLevel::Strong.into(),
+    );
+    let done = at.server.call(delete).await?;
+    let rows = done.delete_cnt.unsigned_abs();
+    // The clock of the proxy may be ahead of the log's.
+    let before = before.min(Timestamp(done.timestamp.saturating_sub(1)).as_position());
+    Ok(Deleted { rows, before })
+}
+
+/// A moment that has all acknowledged writes.
+///
+/// # Errors
+/// The server refuses a call.
+pub async fn moment_now(at: Collection<'_>, selection: &Selection) -> anyhow::Result<Timestamp> {
+    let query = QueryRequest {
+        query_params: vec![pair("iterator", "true"), pair("limit", "1")],
+        consistency_level: ConsistencyLevel::Strong.into(),
+        ..selection.to_query(at)
+    };
+    // A read has the timestamp of the last write, which may have left the recovery window.
+    let last_write = at.server.call(query).await?.session_ts;
+    let now = at.server.call(AllocTimestampRequest::default()).await?;
+    Ok(Timestamp(last_write.max(now.timestamp)).as_position())
 }
 
 /// The best rows for a text, or for a vector in JSON. Without `fields`, a text is looked for in all fields
@@ -110,7 +155,7 @@ pub async fn search(
     fields: &[String],
     selection: &Selection,
 ) -> anyhow::Result<Vec<Hit>> {
-    let schema = schema(at).await?;
+    let schema = schema(at, selection).await?;
     let output = Output::new(&schema, &selection.fields);
     // NumPy prints lists that are not JSON, and clients put one vector into a list of queries.
     let numbers = query
@@ -195,12 +240,18 @@ pub async fn search(
     Ok(rows.into_iter().zip(found.scores).map(hit).collect())
 }
 
-async fn schema(at: Collection<'_>) -> anyhow::Result<CollectionSchema> {
-    let found = at
-        .server
-        .call(request!(DescribeCollectionRequest, at))
-        .await?;
-    described::schema(&found.schema.unwrap_or_default())
+/// The schema of a collection. Fails if the selection's namespace does not fit it.
+async fn schema(at: Collection<'_>, selection: &Selection) -> anyhow::Result<CollectionSchema> {
+    let describe = request!(DescribeCollectionRequest, at);
+    let schema = at.server.call(describe).await?.schema.unwrap_or_default();
+    let name = at.name;
+    match (schema.enable_namespace, &selection.namespace) {
+        (true, None) => bail!(
+            "collection {name} has namespaces: choose one with --namespace. `holdfast namespaces` lists them"
+        ),
+        (false, Some(_)) => bail!("collection {name} has no namespaces: leave out --namespace"),
+        _ => described::schema(&schema),
+    }
 }
 
 /// The vector fields to search. A text field stands for those that are computed from it.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use holdfast_access::Gate;
 use holdfast_meta::{Channels, MetaStore};
+use holdfast_meta_etcd::EtcdStore;
 use holdfast_proxy::Proxy;
 use holdfast_region::Region;
 use holdfast_settings::Config;
@@ -19,6 +20,8 @@ pub struct AdminService {
     pub config: Arc<Config>,
     /// The metadata store.
     pub meta: Arc<dyn MetaStore>,
+    /// Direct access to etcd, for the health of its members. `None` for a standalone server.
+    pub etcd: Option<Arc<EtcdStore>>,
     /// Issues the tokens for requests to other processes.
     pub gate: Arc<Gate>,
     /// Reports the work of this process, and holds its catalog.

@@ -1,11 +1,12 @@
 //! The status of a server or a cluster: the nodes, their work, and current problems.
 //!
-//! The JSON of these types is what `holdfast ctl status --json` prints, so keys are never renamed.
+//! The JSON of these types is what `holdfast status --json` prints, so keys are never renamed.
 
 pub(crate) mod read;
 
 use std::net::SocketAddr;
 
+use holdfast_meta_etcd::health::{MemberHealth, MemberState};
 use holdfast_node_api::coordinator::Indexing;
 use holdfast_storage::space::Usage;
 use schemars::JsonSchema;
@@ -43,6 +44,9 @@ pub struct Status {
     pub without_object_store: Vec<String>,
     /// Proxies that other machines can reach and that require no login.
     pub open_to_all: Vec<String>,
+    /// The members of etcd. Empty without etcd, or if etcd does not list them for this user.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub etcd_members: Vec<EtcdMemberStatus>,
     /// Why etcd could not be read. Log-nodes, logs and overrides are missing then.
     pub etcd_problem: Option<String>,
     /// The process that listed the members in that case.
@@ -53,6 +57,33 @@ pub struct Status {
     /// The logs whose metadata can't be read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub damaged_logs: Option<Vec<DamagedLog>>,
+}
+
+/// A member of etcd.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct EtcdMemberStatus {
+    /// Its name.
+    pub name: String,
+    /// The address that it advertises to clients.
+    pub address: String,
+    /// `ok`, `down`, `learner` while it joins, or `unknown` if no known address leads to it alone.
+    pub state: String,
+}
+
+impl EtcdMemberStatus {
+    pub(crate) fn is(&self, state: MemberState) -> bool {
+        self.state == state.name()
+    }
+}
+
+impl From<MemberHealth> for EtcdMemberStatus {
+    fn from(member: MemberHealth) -> Self {
+        Self {
+            name: member.name,
+            address: member.address,
+            state: member.state.name().to_owned(),
+        }
+    }
 }
 
 /// How far the second bucket is behind.

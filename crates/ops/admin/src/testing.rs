@@ -228,6 +228,7 @@ fn example() -> Cluster {
         ]),
         etcd: Ok(EtcdState {
             coordinator: Some("c".into()),
+            members: Vec::new(),
             overrides: OperatorOverrides {
                 drained: ["s2".into(), "x".into()].into(),
                 owners: [(ChannelId(1), "s3".into())].into(),

@@ -182,7 +182,10 @@ impl Verdict {
     }
 
     /// Fetches the verdict from the process whose HTTP port is at `address`.
-    pub(crate) async fn ask(mut client: HttpClient, address: &str) -> anyhow::Result<Self> {
+    ///
+    /// # Errors
+    /// The process does not answer, or refuses the request.
+    pub async fn ask(mut client: HttpClient, address: &str) -> anyhow::Result<Self> {
         client.read_timeout = ASSESSMENT_MAX;
         Ok(serde_json::from_str(
             &client.get(address, "/verdict").await?,

@@ -23,6 +23,14 @@ use crate::Address;
 /// Time for opening a connection, with its handshakes.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// What is wrong with an address that answers in plain HTTP.
+pub(crate) const PLAIN_HTTP: &str = "it speaks plain HTTP, like the port of the console: give the gRPC port, which is 19530 by default";
+
+/// Whether a call was answered by an HTTP server that knows no gRPC. tonic tells that only in its message.
+pub(crate) fn is_plain_http(status: &Status) -> bool {
+    status.code() != Code::Unavailable && status.message().contains("grpc-status header missing")
+}
+
 /// The error for an address at which nothing answers, so no call was made.
 #[derive(Debug)]
 pub struct NoServer(String);
@@ -131,6 +139,7 @@ impl Client {
         let message = refused.message();
         let tls = self.address.tls_advice();
         anyhow::Error::msg(match (refused.source(), refused.code()) {
+            _ if is_plain_http(refused) => format!("{uri} does not answer: {PLAIN_HTTP}"),
             (Some(_), _) => format!("{uri} breaks the connection ({message}): {tls}"),
             (None, Code::Unauthenticated | Code::PermissionDenied) => format!(
                 "{message}: give {flags}token-file a file with user:password or an API key of a user who may do this, such as one with the role admin"

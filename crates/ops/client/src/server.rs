@@ -14,7 +14,10 @@ use prost::Message;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Request, codegen::Bytes, metadata::AsciiMetadataValue};
 
-use crate::{Address, Client};
+use crate::{
+    Address, Client,
+    client::{PLAIN_HTTP, is_plain_http},
+};
 
 /// Maximum size of a response. A larger one is not read, and pages are then requested with fewer
 /// rows.
@@ -65,21 +68,29 @@ macro_rules! calls {
 
 calls! {
     "AddCollectionFunction": AddCollectionFunctionRequest;
+    "AllocTimestamp": AllocTimestampRequest -> AllocTimestampResponse;
     "AlterCollection": AlterCollectionRequest;
     "AlterDatabase": AlterDatabaseRequest;
     "CreateAlias": CreateAliasRequest;
     "CreateCollection": CreateCollectionRequest;
+    "CreateCredential": CreateCredentialRequest;
     "CreateDatabase": CreateDatabaseRequest;
     "CreateIndex": CreateIndexRequest;
     "CreatePartition": CreatePartitionRequest;
+    "CreateRole": CreateRoleRequest;
     "CreateSnapshot": CreateSnapshotRequest;
     "Delete": DeleteRequest -> MutationResult;
+    "DeleteCredential": DeleteCredentialRequest;
+    "DescribeAlias": DescribeAliasRequest -> DescribeAliasResponse;
     "DescribeCollection": DescribeCollectionRequest -> DescribeCollectionResponse;
     "DescribeDatabase": DescribeDatabaseRequest -> DescribeDatabaseResponse;
     "DescribeIndex": DescribeIndexRequest -> DescribeIndexResponse;
+    "DropAlias": DropAliasRequest;
     "DropCollection": DropCollectionRequest;
-    "RenameCollection": RenameCollectionRequest;
+    "DropDatabase": DropDatabaseRequest;
     "DropIndex": DropIndexRequest;
+    "DropNamespace": DropNamespaceRequest -> DropNamespaceResponse;
+    "DropRole": DropRoleRequest;
     "DropSnapshot": DropSnapshotRequest;
     "GetLoadState": GetLoadStateRequest -> GetLoadStateResponse;
     "GetRestoreSnapshotState": GetRestoreSnapshotStateRequest -> GetRestoreSnapshotStateResponse;
@@ -92,11 +103,17 @@ calls! {
     "ListNamespaces": ListNamespacesRequest -> ListNamespacesResponse;
     "LoadCollection": LoadCollectionRequest;
     "LoadPartitions": LoadPartitionsRequest;
+    "OperatePrivilegeV2": OperatePrivilegeV2Request;
+    "OperateUserRole": OperateUserRoleRequest;
     "Query": QueryRequest -> QueryResults;
     "ReleaseCollection": ReleaseCollectionRequest;
     "ReleasePartitions": ReleasePartitionsRequest;
+    "RenameCollection": RenameCollectionRequest;
     "RestoreSnapshot": RestoreSnapshotRequest -> RestoreSnapshotResponse;
     "Search": SearchRequest -> SearchResults;
+    "SelectGrant": SelectGrantRequest -> SelectGrantResponse;
+    "SelectRole": SelectRoleRequest -> SelectRoleResponse;
+    "SelectUser": SelectUserRequest -> SelectUserResponse;
     "ShowCollections": ShowCollectionsRequest -> ShowCollectionsResponse;
     "ShowPartitions": ShowPartitionsRequest -> ShowPartitionsResponse;
 }
@@ -143,6 +160,16 @@ pub struct Server {
     pub database: String,
 }
 
+impl From<Client> for Server {
+    fn from(client: Client) -> Self {
+        let uri = client.address.uri.clone();
+        Self::over(&uri, move |path, request| {
+            let client = client.clone();
+            Box::pin(async move { client.send(path, request, ANSWER_BYTES_MAX).await })
+        })
+    }
+}
+
 impl Server {
     /// Creates a connection that sends its calls through `transport`. `name` identifies the server
     /// in error messages.
@@ -167,11 +194,7 @@ impl Server {
         let advice = format!(
             "no server answers at {uri}: check the address; for TLS give {flags}ca-file, and {flags}cert-file if it demands a client certificate"
         );
-        let client = Client::connect(address.clone()).await?;
-        let server = Self::over(uri, move |path, request| {
-            let client = client.clone();
-            Box::pin(async move { client.send(path, request, ANSWER_BYTES_MAX).await })
-        });
+        let server = Self::from(Client::connect(address.clone()).await?);
         let version = api::GetVersionRequest::default();
         let asked = server.ask_within(version, Duration::ZERO).await;
         match asked.context(advice)? {
@@ -272,6 +295,7 @@ impl Server {
                         return Err(unreachable(lost.message()));
                     }
                 }
+                Err(status) if is_plain_http(&status) => return Err(unreachable(PLAIN_HTTP)),
                 Err(status) => {
                     return Ok(Err(refused((0, 0), status.code(), None, status.message())));
                 }

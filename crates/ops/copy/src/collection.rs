@@ -312,7 +312,7 @@ impl<'a> Steps<'a> {
     }
 }
 
-async fn count(of: Collection<'_>, part: Part<'_>) -> anyhow::Result<u64> {
+pub(crate) async fn count(of: Collection<'_>, part: Part<'_>) -> anyhow::Result<u64> {
     let rows = Rows {
         of,
         part,
@@ -321,7 +321,7 @@ async fn count(of: Collection<'_>, part: Part<'_>) -> anyhow::Result<u64> {
     rows.count(String::new()).await
 }
 
-fn progress(step: &str, done: u64, total: Option<u64>) -> String {
+pub(crate) fn progress(step: &str, done: u64, total: Option<u64>) -> String {
     match total {
         Some(total) => format!("{step}, {done} of {}", counted(total, "row")),
         None => format!("{step}, {}", counted(done, "row")),

@@ -10,7 +10,7 @@ use holdfast_proto::milvus::{
 };
 
 use crate::{
-    collection,
+    OneNamespace, collection,
     definitions::{is_limit, is_placement},
     report::{CollectionReport, Notes, Report},
     server::{Collection, Server, Unreachable},
@@ -31,6 +31,8 @@ pub struct Options {
     pub analyzers: Vec<(String, String)>,
     /// Fields, as `COLLECTION.FIELD`, whose values become the namespaces of the copy.
     pub namespace_fields: Vec<String>,
+    /// Copy only this namespace.
+    pub namespace: Option<OneNamespace>,
     /// Load collections of the source that are not loaded, and release them afterwards.
     pub load: bool,
     /// Make the rows, properties and indexes of earlier copies equal to those of the source.
@@ -83,7 +85,10 @@ pub async fn run(
             };
             let [from, to] = [&source, &target].map(|server| Collection { server, name });
             let mut named = |step: &str| show(&format!("{database}.{name}: {step}"));
-            let copied = Box::pin(collection::copy(from, to, options, &mut done, &mut named)).await;
+            let copied = match &options.namespace {
+                Some(one) => Box::pin(one.copy(from, to, options, &mut done, &mut named)).await,
+                None => Box::pin(collection::copy(from, to, options, &mut done, &mut named)).await,
+            };
             if let Err(error) = copied {
                 done.error = Some(format!("{error:#}"));
                 if error.is::<Unreachable>() {
@@ -246,7 +251,7 @@ async fn keep_encrypted(
     let name = holdfast_types::shell::operand(&target.database);
     ensure!(
         find(of_target, "cipher.enabled").is_some(),
-        "it is encrypted at the source, and not at the target: run `holdfast keys encrypt {name}` there, or set its property cipher.enabled=false, and copy again"
+        "it is encrypted at the source, and not at the target: run `holdfast encryption encrypt {name}` there, or set its property cipher.enabled=false, and copy again"
     );
     if root_keys != find(of_target, "cipher.key") {
         notes.push(format!(

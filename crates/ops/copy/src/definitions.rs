@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// Collection property that lets inserts supply primary keys despite `auto_id`.
-const GIVEN_KEYS: &str = "allow_insert_auto_id";
+pub(crate) const GIVEN_KEYS: &str = "allow_insert_auto_id";
 const KEY_ISOLATION: &str = "partitionkey.isolation";
 const TTL: &str = "collection.ttl.seconds";
 /// Property that makes `!=` true for a missing JSON key.
@@ -271,7 +271,7 @@ impl Definition {
         Ok(fields)
     }
 
-    fn generates_keys(&self) -> bool {
+    pub(crate) fn generates_keys(&self) -> bool {
         self.schema.fields.iter().any(|field| field.auto_id)
     }
 

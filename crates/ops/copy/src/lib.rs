@@ -12,6 +12,7 @@
 //! | `compare`     | compares the rows of both sides, and updates the target     |
 //! | `loading`     | loads both sides, and puts their load state back            |
 //! | `namespaces`  | the namespaces of a copy, and their rows in the source      |
+//! | `one_namespace` | the steps for a single namespace                          |
 //! | `pages`       | reads rows in key order, and finds keys that exist twice    |
 //! | `rows`        | the keys and hashes of rows                                 |
 //! | `report`      | what was copied, and what was not                           |
@@ -22,6 +23,7 @@ mod databases;
 mod definitions;
 mod loading;
 mod namespaces;
+mod one_namespace;
 mod pages;
 mod report;
 mod rows;
@@ -29,4 +31,5 @@ mod rows;
 pub use databases::{Options, run};
 use holdfast_client::server;
 pub use holdfast_client::server::Server;
+pub use one_namespace::OneNamespace;
 pub use report::Report;

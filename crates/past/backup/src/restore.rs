@@ -382,7 +382,7 @@ impl RestoreTarget {
             return Ok(ids);
         }
         let wanted = wanted.ok_or_else(|| Failure::invalid(format!(
-"its rows are encrypted, and database {database} is not: choose another database, or run `holdfast keys encrypt {}` first", operand(database))))?;
+"its rows are encrypted, and database {database} is not: choose another database, or run `holdfast encryption encrypt {}` first", operand(database))))?;
         // Whoever copies from a location has reserved the space for all its files.
         let bytes = match files {
             Files::Shared => others

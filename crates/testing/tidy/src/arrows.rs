@@ -131,10 +131,11 @@ pub const ARROWS: &[(&str, &str)] = &[
     // Runs in the command and in the server, so it may only be a client.
     ("import", "types runtime proto row-files client"),
     ("admin", "*"),
+    ("commands", "types runtime proto meta client admin region"),
     // The only crate that knows Kubernetes.
     ("kubernetes", "meta meta-etcd admin tls"),
     // The only crate that knows systemd and ssh.
-    ("machines", "proto tls meta-etcd members settings admin storage-s3"),
+    ("machines", "types proto tls meta meta-etcd wal-protocol members settings admin storage-s3"),
     ("process", "*"),
     ("holdfast", "*"),
     // Servers for tests. They share no code with the product.

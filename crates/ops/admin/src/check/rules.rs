@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use holdfast_meta::topology::DEFAULT_GROUP;
+use holdfast_meta_etcd::health::MemberState;
 use holdfast_region::{GroupStatus, Role, SiteStatus};
 use holdfast_settings::{Config, Kind};
 use holdfast_types::{
@@ -14,7 +15,7 @@ use super::{
     Check, Finding, Tier,
     facts::{Facts, Replicated},
 };
-use crate::status::{NodeStatus, Status};
+use crate::status::{EtcdMemberStatus, NodeStatus, Status};
 
 pub(crate) const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 /// Maximum age of the last good backup. It lets a daily schedule miss one run.
@@ -28,7 +29,7 @@ const NAMES_MAX: usize = 5;
 /// Roles without which clients notice a failure. Builds and merges can wait for a worker.
 const SERVING_ROLES: [&str; 4] = ["proxy", "coordinator", "stream-node", "query-node"];
 
-pub(crate) const KEY_REMEDY: &str = "give it one of the root keys, or add one that it has: holdfast keys rewrap DATABASE --key KEY,KEY";
+pub(crate) const KEY_REMEDY: &str = "give it one of the root keys, or add one that it has: holdfast encryption rewrap DATABASE --key KEY,KEY";
 
 /// A problem and its remedy.
 type Gap = (String, String);
@@ -94,7 +95,7 @@ fn gaps(tier: Tier, facts: &Facts) -> Vec<Gap> {
             "this is a standalone server",
             "start a cluster in three zones, then: holdfast restore cluster --from LOCATION/BACKUP --server PROXY",
         )],
-        Tier::Zones => [log_copies(facts), serving_nodes(facts)].concat(),
+        Tier::Zones => [log_copies(facts), serving_nodes(facts), etcd(&facts.status)].concat(),
         // A standby site has a store of its own.
         Tier::SecondBucket if standby(facts).is_empty() => Vec::new(),
         Tier::SecondBucket => second_bucket(facts),
@@ -346,6 +347,47 @@ fn log_copies(facts: &Facts) -> Vec<Gap> {
     gaps
 }
 
+/// Finds out whether etcd keeps its quorum when a zone is lost. Without a quorum, no node takes over.
+fn etcd(status: &Status) -> Vec<Gap> {
+    let members = status.etcd_members.iter();
+    let down = members.filter(|it| it.is(MemberState::Down));
+    let mut gaps = Vec::from_iter(down.map(|it| {
+        gap(
+            format!("etcd member {} is down", it.name),
+            "start it with its data folder, or replace it. After `holdfast cluster init`, its service is holdfast-etcd",
+        )
+    }));
+    let voters = etcd_voters(status).count();
+    let zones = etcd_zones(status).unwrap_or_default();
+    let in_zone = |zone: &&str| zones.iter().filter(|it| *it == zone).count();
+    let lost = zones.iter().map(in_zone).max().unwrap_or(1);
+    if voters > 0 && voters - lost <= voters / 2 {
+        gaps.push(gap(
+            format!(
+                "etcd has {}, and loses its quorum with one zone",
+                counted(voters, "member")
+            ),
+            "give etcd a member in each of three zones",
+        ));
+    }
+    gaps
+}
+
+fn etcd_voters(status: &Status) -> impl Iterator<Item = &EtcdMemberStatus> {
+    let members = status.etcd_members.iter();
+    members.filter(|it| !it.is(MemberState::Learner))
+}
+
+/// The zone of each member of etcd that has a vote. It is known only if each is named like a node.
+fn etcd_zones(status: &Status) -> Option<Vec<&str>> {
+    let zone_of = |member: &EtcdMemberStatus| {
+        let node = status.nodes.iter().find(|it| it.node == member.name)?;
+        Some(node.zone.as_str())
+    };
+    let zones: Vec<&str> = etcd_voters(status).map(zone_of).collect::<Option<_>>()?;
+    (!zones.is_empty()).then_some(zones)
+}
+
 fn serving_nodes(facts: &Facts) -> Vec<Gap> {
     let status = &facts.status;
     let mut gaps = Vec::new();
@@ -373,7 +415,7 @@ fn serving_nodes(facts: &Facts) -> Vec<Gap> {
                 "no standby stream-node in another zone can take over {}",
                 names(&exposed)
             ),
-            "wait until it has caught up: holdfast ctl status --server PROXY",
+            "wait until it has caught up: holdfast status --server PROXY",
         ));
     }
     if let Some((database, name)) = facts.with_one_replica.first() {
@@ -549,7 +591,10 @@ fn unchecked(facts: &Facts) -> Vec<String> {
             is_cluster && !config.store.kind.is_bucket(),
             "that the shared folder of the objects outlives a zone",
         ),
-        (is_cluster, "that etcd has members in three zones"),
+        (
+            is_cluster && etcd_zones(&facts.status).is_none(),
+            "that etcd has members in three zones",
+        ),
         (is_cluster, "that the zones of the nodes fail independently"),
         (
             facts.status.second_bucket.is_some(),

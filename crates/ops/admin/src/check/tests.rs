@@ -11,7 +11,9 @@ use super::{
     facts::{Facts, FullSchedule, Replicated},
     rules::{DAY_MS, judge},
 };
-use crate::status::{ChannelStatus, NodeStatus, SecondBucketStatus, Standby, Status};
+use crate::status::{
+    ChannelStatus, EtcdMemberStatus, NodeStatus, SecondBucketStatus, Standby, Status,
+};
 
 const NOW_MS: u64 = 1_000 * DAY_MS;
 
@@ -50,6 +52,14 @@ fn replicated(groups: &[&str]) -> Replicated {
     }
 }
 
+fn etcd_member(name: &str) -> EtcdMemberStatus {
+    EtcdMemberStatus {
+        name: name.to_owned(),
+        address: String::new(),
+        state: "ok".to_owned(),
+    }
+}
+
 fn flawless() -> Facts {
     let roles = "log-node proxy coordinator stream-node query-node".split(' ');
     let node = |name: &str| NodeStatus {
@@ -72,6 +82,7 @@ fn flawless() -> Facts {
         }),
         status: Status {
             nodes: vec![node("a"), node("b"), node("c")],
+            etcd_members: ["a", "b", "c"].map(etcd_member).into(),
             channels: vec![ChannelStatus {
                 channel: 0,
                 epoch: Some(1),
@@ -299,4 +310,25 @@ fn a_tier_has_one_name_in_flags_and_json() {
         assert_eq!(serde_json::to_value(tier).unwrap(), tier.name());
     }
     assert!("gold".parse::<Tier>().unwrap_err().contains("zones"));
+}
+
+#[test]
+fn the_tier_zones_needs_an_etcd_that_survives_the_loss_of_a_zone() {
+    let with = |names: &'static str| {
+        move |it: &mut Facts| it.status.etcd_members = names.split(' ').map(etcd_member).collect()
+    };
+    check(
+        |it| it.status.etcd_members[1].state = "down".to_owned(),
+        Tier::Bucket,
+        "etcd member b is down",
+    );
+    check(with("x"), Tier::Bucket, "etcd has 1 member, and loses");
+    check(with("x y"), Tier::Bucket, "etcd has 2 members, and loses");
+    check(with("a a b"), Tier::Bucket, "etcd has 3 members, and loses");
+    let mut facts = flawless();
+    let is_unchecked = |facts: &Facts| judge(facts).unchecked.iter().any(|it| it.contains("etcd"));
+    assert!(!is_unchecked(&facts));
+    with("x y z")(&mut facts);
+    assert_eq!(judge(&facts).tier, Tier::Synchronous);
+    assert!(is_unchecked(&facts));
 }

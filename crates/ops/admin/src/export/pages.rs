@@ -147,6 +147,19 @@ where
         let counted = answer(client.query(count_of(&request))).await?;
         check(counted.status.as_ref())?;
         let mut rows = count_in(&counted)?;
+        if let Some(namespace) = export.namespace.as_ref().filter(|_| rows == 0) {
+            // A script that moves a tenant would take an empty file for its rows, and go on to drop it.
+            let all = QueryRequest {
+                expr: String::new(),
+                ..request.clone()
+            };
+            let counted = answer(client.query(count_of(&all))).await?;
+            check(counted.status.as_ref())?;
+            anyhow::ensure!(
+                count_in(&counted)? > 0,
+                "collection {name} has no namespace {namespace:?}: `holdfast namespaces` lists those that it has"
+            );
+        }
         let mut at = Timestamp(counted.session_ts);
         if spans_namespaces {
             if !name.contains('@') {

@@ -21,8 +21,8 @@ use holdfast_types::ChannelId;
 use tokio::{net::TcpStream, time::timeout};
 
 use super::{
-    ChannelStatus, CollectionProblem, CollectionStatus, LogStatus, NodeStatus, ProcessDetails,
-    ServedPart, Standby, Status,
+    ChannelStatus, CollectionProblem, CollectionStatus, EtcdMemberStatus, LogStatus, NodeStatus,
+    ProcessDetails, ServedPart, Standby, Status,
 };
 use crate::verdict::Verdict;
 use crate::{
@@ -129,7 +129,8 @@ impl Status {
             }
             .status());
         }
-        let client = ClusterClient::new(Arc::clone(&process.meta), config)?;
+        let mut client = ClusterClient::new(Arc::clone(&process.meta), config)?;
+        client.etcd.clone_from(&process.etcd);
         // Use a timeout, because the metadata store of a running process would retry for much
         // longer.
         let probe = timeout(ETCD_TIMEOUT, CoordinatorWatch::read(&*client.store)).await;
@@ -190,6 +191,7 @@ pub(crate) struct Cluster {
 #[derive(Default)]
 pub(crate) struct EtcdState {
     pub(crate) coordinator: Option<String>,
+    pub(crate) members: Vec<EtcdMemberStatus>,
     pub(crate) overrides: OperatorOverrides,
     pub(crate) log_nodes: Vec<NodeStatus>,
     pub(crate) logs: Vec<LogStatus>,
@@ -222,7 +224,15 @@ impl Cluster {
         let members = Members::read(&**store).await?;
         let overrides = OperatorOverrides::read(&**store).await?;
 
-        let survey = wal::read_survey(client).await?;
+        let health = async {
+            match &client.etcd {
+                Some(etcd) => etcd.health().await,
+                None => Ok(Vec::new()),
+            }
+        };
+        let (survey, health) = tokio::join!(wal::read_survey(client), Box::pin(health));
+        let survey = survey?;
+        let health = health.map_err(|problem| anyhow!("etcd: {problem}"))?;
         let log_nodes = survey.nodes.nodes.iter().map(|node| NodeStatus {
             node: node.node.to_string(),
             zone: node.zone.0.to_string(),
@@ -241,6 +251,7 @@ impl Cluster {
         });
         let etcd = Ok(EtcdState {
             coordinator: active.map(|active| active.node.to_string()),
+            members: health.into_iter().map(Into::into).collect(),
             overrides,
             log_nodes: log_nodes.collect(),
             logs: logs.collect(),
@@ -315,6 +326,7 @@ impl Cluster {
             problems: self.problems(),
             without_object_store: nodes_with(|status| status.store_is_failing),
             open_to_all: nodes_with(|status| status.report.open_to_all.is_some()),
+            etcd_members: etcd.members.clone(),
             etcd_problem: unavailable.and_then(|etcd| {
                 match nodes_with(|status| status.etcd_is_outdated).first() {
                     Some(node) => Some(outdated_message(node, "its log has the details")),

@@ -1,11 +1,12 @@
-//! The text of `holdfast ctl status`.
+//! The text of `holdfast status`.
 
 use crate::status::{
-    ChannelStatus, CollectionStatus, LogStatus, NodeStatus, ServedPart, Standby, Status,
-    StorageStatus,
+    ChannelStatus, CollectionStatus, EtcdMemberStatus, LogStatus, NodeStatus, ServedPart, Standby,
+    Status, StorageStatus,
 };
 use bytesize::ByteSize;
 use holdfast_meta::DEFAULT_DATABASE;
+use holdfast_meta_etcd::health::MemberState;
 use holdfast_runtime::escape::one_line;
 use holdfast_types::counted;
 
@@ -31,6 +32,7 @@ pub fn text(status: &Status) -> String {
         );
     }
     print_nodes(&status.nodes, &mut text);
+    print_etcd(&status.etcd_members, &mut text);
     text.push('\n');
     print_channels(&status.channels, &mut text);
     print_archive(&status.channels, &mut text);
@@ -123,6 +125,27 @@ fn print_nodes(nodes: &[NodeStatus], text: &mut String) {
     }
     table.print(text, "there are no nodes");
     text.push_str(&problems);
+}
+
+/// Appends a line about etcd, and one for each member that is not known to work.
+fn print_etcd(members: &[EtcdMemberStatus], text: &mut String) {
+    if members.is_empty() {
+        return;
+    }
+    let working = members.iter().filter(|it| it.is(MemberState::Ok)).count();
+    *text += &format!(
+        "etcd: {working} of {} ok\n",
+        counted(members.len(), "member")
+    );
+    for member in members.iter().filter(|it| !it.is(MemberState::Ok)) {
+        let EtcdMemberStatus {
+            name,
+            address,
+            state,
+        } = member;
+        *text += &one_line(&format!("etcd member {name} at {address}: {state}"));
+        text.push('\n');
+    }
 }
 
 fn print_channels(channels: &[ChannelStatus], text: &mut String) {

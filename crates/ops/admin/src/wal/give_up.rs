@@ -70,6 +70,9 @@ enum LostRecords {
     },
 }
 
+/// In the error of an unconfirmed [`give_up`], this follows the description of what may be lost.
+pub const UNCONFIRMED: &str = "Nothing was changed.";
+
 /// Declares a log-node's disk permanently lost. This cannot be undone.
 ///
 /// # Errors
@@ -84,7 +87,7 @@ pub async fn give_up(
     let storage = lost.storage;
     ensure!(
         confirmed,
-        "{text}Nothing was changed. To confirm that the disk is lost for good: holdfast ctl wal give-up {storage} --yes"
+        "{text}{UNCONFIRMED} To confirm that the disk is lost for good: holdfast ctl wal give-up {storage} --yes"
     );
     let registry = Registry::new(Arc::clone(&client.store));
     let reason = "holdfast ctl wal give-up";

@@ -68,7 +68,7 @@ impl RestoreService {
             && !snapshot.database(to).is_ok_and(|it| it.is_encrypted())
         {
             return Err(Failure::invalid(format!(
-                "its rows are encrypted, and database {to} is not: choose another database, or run `holdfast keys encrypt {}` first",
+                "its rows are encrypted, and database {to} is not: choose another database, or run `holdfast encryption encrypt {}` first",
                 operand(to)
             )));
         }

@@ -202,7 +202,7 @@ impl Pass<'_> {
         }
         Err(Failure::new(
             Code::Unavailable,
-            "it is behind: see `holdfast ctl status`",
+            "it is behind: see `holdfast status`",
         ))
     }
 

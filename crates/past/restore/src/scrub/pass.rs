@@ -101,9 +101,9 @@ impl RestoreService {
             }
         };
         if timeout(REOPEN_MAX, serving).await.is_err() {
-            report.unchecked.push(
-                "a repaired collection is not served yet: see `holdfast ctl status`".to_owned(),
-            );
+            report
+                .unchecked
+                .push("a repaired collection is not served yet: see `holdfast status`".to_owned());
         }
         Ok(report)
     }
@@ -224,7 +224,7 @@ impl<'s> Pass<'s> {
             done.push(("definitions", Box::pin(self.scrub_mirror(target)).await));
         }
         if target.is_second && !self.wait_until_open().await {
-            let problem = "it does not follow this server: see `holdfast ctl status`";
+            let problem = "it does not follow this server: see `holdfast status`";
             done.push(("objects", Err(Failure::new(Code::Unavailable, problem))));
         } else {
             if !only_live {
@@ -363,12 +363,7 @@ impl<'s> Pass<'s> {
                 }
             }
         };
-        let silent = |_| {
-            Failure::new(
-                Code::Unavailable,
-                "it can't be used: see `holdfast ctl status`",
-            )
-        };
+        let silent = |_| Failure::new(Code::Unavailable, "it can't be used: see `holdfast status`");
         let store = timeout(STORE_WAIT, claiming).await.map_err(silent)??;
         let manifests = self.service.parts.manifests.in_store(Arc::clone(&store));
         Ok(Some(Target {

@@ -177,7 +177,7 @@ impl Catalog {
             let stored = self.read::<Keyring>(&key).await?;
             let Some((old, version)) = stored.filter(|(it, _)| it.current.is_some()) else {
                 return Err(Failure::invalid(format!(
-                    "database {name} is not encrypted: run `holdfast keys encrypt {}`",
+                    "database {name} is not encrypted: run `holdfast encryption encrypt {}`",
                     operand(name)
                 )));
             };
@@ -226,7 +226,7 @@ impl Catalog {
         };
         let (usable, problems) = self.usable_root_keys(name, list).await?;
         if !problems.is_empty() {
-            tracing::warn!(database = name, %problems, "the restored database lacks some of its root keys; add them with `holdfast keys rewrap`");
+            tracing::warn!(database = name, %problems, "the restored database lacks some of its root keys; add them with `holdfast encryption rewrap`");
         }
         set_root_keys(&mut restored, &usable);
         Ok(restored)

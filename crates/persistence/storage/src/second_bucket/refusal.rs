@@ -158,7 +158,7 @@ fn to_failure(refusal: &Refusal) -> Failure {
 
 fn not_refused(kept: &str) -> Failure {
     let problem =
-        "the second bucket is not refused, so there is nothing to renew: see `holdfast ctl status`";
+        "the second bucket is not refused, so there is nothing to renew: see `holdfast status`";
     Failure::invalid(if kept.is_empty() {
         problem.to_owned()
     } else {

@@ -1,4 +1,4 @@
-//! Checks what `holdfast ctl status` shows.
+//! Checks what `holdfast status` shows.
 
 use crate::testing::{example_status, example_status_without_etcd};
 use serde_json::{Value, json};

@@ -4,6 +4,7 @@ use anyhow::{Context, anyhow};
 use bytesize::ByteSize;
 use clap::Subcommand;
 use holdfast_admin::text::Table;
+use holdfast_client::Client;
 use holdfast_meta::topology::DEFAULT_GROUP;
 use holdfast_proto::admin::{RegionCommand as Request, method::REGIONS_RUN};
 use holdfast_region::{
@@ -12,10 +13,11 @@ use holdfast_region::{
 };
 use serde_json::{Value, json};
 
-use crate::cli::RemoteFlags;
+use crate::{confirm::ConfirmFlags, connection::RemoteFlags};
 
+/// The subcommands of `holdfast region`.
 #[derive(Debug, Subcommand)]
-pub(crate) enum RegionCommand {
+pub enum RegionCommand {
     /// Show the role, term and lag of every site.
     Status,
     /// Make the standby site at --server the primary. Nothing is lost, and calls wait meanwhile.
@@ -36,12 +38,13 @@ pub(crate) enum RegionCommand {
         /// In synchronous mode: fail over although the primary did not wait for this site.
         #[arg(long)]
         force: bool,
-        /// Only show what this site would give as the primary.
-        #[arg(long)]
-        dry_run: bool,
+        /// Whether to ask first.
+        #[command(flatten)]
+        confirm: ConfirmFlags,
     },
     /// List, write again or discard what a replaced primary had acknowledged and not sent.
     Salvage {
+        /// What to do. By default, they are listed.
         #[command(subcommand)]
         command: Option<SalvageCommand>,
     },
@@ -49,6 +52,9 @@ pub(crate) enum RegionCommand {
     AcceptLoss {
         /// NAME or DATABASE.NAME, as `status` shows it.
         collection: String,
+        /// Whether to ask first.
+        #[command(flatten)]
+        confirm: ConfirmFlags,
     },
     /// Make the site at --server the home of a database: its primary, while others have theirs
     /// elsewhere. The first time, the database must be empty.
@@ -60,16 +66,20 @@ pub(crate) enum RegionCommand {
     Verify,
     /// Make the bootstrapped server at --server the site that its data came from. That site must be
     /// gone for good.
-    Rejoin,
+    Rejoin(ConfirmFlags),
     /// Forget a site that is gone for good.
     Remove {
         /// Its name.
         site: String,
+        /// Whether to ask first.
+        #[command(flatten)]
+        confirm: ConfirmFlags,
     },
 }
 
+/// The subcommands of `holdfast region salvage`.
 #[derive(Debug, Default, Subcommand)]
-pub(crate) enum SalvageCommand {
+pub enum SalvageCommand {
     /// List what was salvaged.
     #[default]
     List,
@@ -88,10 +98,25 @@ pub(crate) enum SalvageCommand {
     Discard {
         /// As `list` shows it.
         id: String,
+        /// Whether to ask first.
+        #[command(flatten)]
+        confirm: ConfirmFlags,
     },
 }
 
 impl RegionCommand {
+    /// The flags and the effect of a command that can't be undone. The dry run of a failover is the server's.
+    fn destruction(&self) -> Option<(ConfirmFlags, String)> {
+        Some(match self {
+            Self::Failover { confirm, .. } if !confirm.dry_run => (*confirm, "This makes the site at --server the primary, without the writes that have not arrived.".to_owned()),
+            Self::Salvage { command: Some(SalvageCommand::Discard { id, confirm }) } => (*confirm, format!("This deletes the salvage {id}, with the rows that were not applied.")),
+            Self::AcceptLoss { collection, confirm } => (*confirm, format!("This opens {collection} without the rows whose files have not arrived.")),
+            Self::Rejoin(confirm) => (*confirm, "This makes the server at --server the site that its data came from.".to_owned()),
+            Self::Remove { site, confirm } => (*confirm, format!("This forgets the site {site}, which can then come back only as a new one.")),
+            _ => return None,
+        })
+    }
+
     /// Returns the command's name and its options as JSON, in the form that the server expects.
     fn into_parts(self) -> (&'static str, Value) {
         match self {
@@ -101,10 +126,10 @@ impl RegionCommand {
                 group,
                 assume_dead,
                 force,
-                dry_run,
+                confirm,
             } => (
                 "failover",
-                json!({ "group": group, "assume_dead": assume_dead, "force": force, "dry_run": dry_run }),
+                json!({ "group": group, "assume_dead": assume_dead, "force": force, "dry_run": confirm.dry_run }),
             ),
             Self::Salvage { command } => match command.unwrap_or_default() {
                 SalvageCommand::List => ("salvage/list", json!({})),
@@ -116,22 +141,32 @@ impl RegionCommand {
                     "salvage/apply",
                     json!({ "id": id.unwrap_or_default(), "overwrite": overwrite, "allow_deleted": allow_deleted }),
                 ),
-                SalvageCommand::Discard { id } => ("salvage/discard", json!({ "id": id })),
+                SalvageCommand::Discard { id, .. } => ("salvage/discard", json!({ "id": id })),
             },
-            Self::AcceptLoss { collection } => ("accept-loss", json!({ "collection": collection })),
+            Self::AcceptLoss { collection, .. } => {
+                ("accept-loss", json!({ "collection": collection }))
+            }
             Self::Move { database } => ("move", json!({ "database": database })),
-            Self::Rejoin => ("rejoin", json!({})),
+            Self::Rejoin(_) => ("rejoin", json!({})),
             Self::Verify => ("verify", json!({})),
-            Self::Remove { site } => ("remove", json!({ "site": site })),
+            Self::Remove { site, .. } => ("remove", json!({ "site": site })),
         }
     }
 }
 
 /// Runs `holdfast region`. Returns its output, and an error if the output reports a failure.
-pub(crate) async fn run(
+pub async fn run(
     flags: &RemoteFlags,
     command: RegionCommand,
 ) -> anyhow::Result<(String, anyhow::Result<()>)> {
+    let client = flags.connect().await?;
+    if let Some((confirm, effect)) = command.destruction() {
+        let is_about_salvage = matches!(command, RegionCommand::Salvage { .. });
+        let effect = async { Ok(present_state(&client, is_about_salvage).await? + &effect) };
+        if !confirm.allows(flags.json, effect).await? {
+            return Ok((String::new(), Ok(())));
+        }
+    }
     let (name, mut options) = command.into_parts();
     // A server of an earlier release refuses a flag that it does not know, even if it is off.
     if let Some(options) = options.as_object_mut() {
@@ -141,7 +176,6 @@ pub(crate) async fn run(
         name: name.to_owned(),
         json: options.to_string(),
     };
-    let client = flags.connect().await?;
     let answer = client.call(REGIONS_RUN, request).await?;
     let unknown = "the answer is not understood: use the server's release of holdfast";
     let json = &answer.json;
@@ -211,6 +245,25 @@ pub(crate) async fn run(
         },
         outcome,
     ))
+}
+
+/// The salvages or else the sites, for a person who is about to change them.
+async fn present_state(client: &Client, is_about_salvage: bool) -> anyhow::Result<String> {
+    let name = if is_about_salvage {
+        "salvage/list"
+    } else {
+        "status"
+    };
+    let request = Request {
+        name: name.to_owned(),
+        json: "{}".to_owned(),
+    };
+    let json = client.call(REGIONS_RUN, request).await?.json;
+    Ok(if is_about_salvage {
+        salvages(&serde_json::from_str(&json)?)
+    } else {
+        status(&serde_json::from_str(&json)?)
+    })
 }
 
 fn status(status: &SiteStatus) -> String {

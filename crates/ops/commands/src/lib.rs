@@ -1,0 +1,30 @@
+//! The commands that only call the public port of a server: their flags, their questions and their output.
+//!
+//! | module       | responsibility                                  |
+//! |--------------|-------------------------------------------------|
+//! | `connection` | the flags that select a server                  |
+//! | `confirm`    | asks before a command destroys something        |
+//! | `answer`     | output as text or JSON                          |
+//! | [`names`]    | suggests the nearest name for an unknown one    |
+//! | [`rows`]     | searches, queries, deletes and drops            |
+//! | [`catalog`]  | collections, databases and aliases              |
+//! | [`access`]   | users, access roles and API keys                |
+//! | [`region`]   | shows the sites, and changes their roles        |
+
+#![expect(
+    clippy::missing_errors_doc,
+    reason = "every error here is a message for the user, which the caller only prints"
+)]
+
+pub mod access;
+mod answer;
+pub mod catalog;
+mod confirm;
+mod connection;
+pub mod names;
+pub mod region;
+pub mod rows;
+
+pub use answer::{Answer, cell, print};
+pub use confirm::ConfirmFlags;
+pub use connection::{CONNECTION, DEFAULT_SERVER, LoginFlags, RemoteFlags, split_collection};

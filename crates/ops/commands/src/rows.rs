@@ -1,0 +1,355 @@
+//! `holdfast search`, `query`, `delete`, `namespaces` and `drop`.
+
+use std::io::Write;
+
+use anyhow::ensure;
+use clap::{Args, builder::NonEmptyStringValueParser};
+use holdfast_admin::{
+    rows::{self, Row, Selection},
+    text::Table,
+};
+use holdfast_client::server::{Collection, Server, request};
+use holdfast_meta::DEFAULT_DATABASE;
+use holdfast_types::{
+    counted,
+    shell::{operand, option},
+};
+use serde_json::{Value, json};
+
+use crate::{
+    answer::Answer,
+    confirm::ConfirmFlags,
+    connection::{RemoteFlags, split_collection},
+    names,
+};
+
+/// Longer values are cut in a table, unless --fields names them.
+const CELL_CHARS_MAX: usize = 120;
+
+#[derive(Debug, Args)]
+struct RowFlags {
+    /// The collection. COLLECTION@TIME reads its past.
+    #[arg(value_name = "[DATABASE.]COLLECTION")]
+    collection: String,
+    /// The namespace, if the collection has namespaces.
+    #[arg(long, value_name = "NAME")]
+    namespace: Option<String>,
+    /// Only rows that match, such as 'year > 1900'.
+    #[arg(long, value_name = "EXPRESSION")]
+    filter: Option<String>,
+    /// The fields to show, separated by commas, or '*'. Without this, all but the vectors.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    fields: Vec<String>,
+}
+
+/// The flags of `holdfast search`.
+#[derive(Debug, Args)]
+pub struct SearchFlags {
+    #[command(flatten)]
+    rows: RowFlags,
+    /// A text, or a vector such as '[0.1, 0.2]'.
+    query: String,
+    /// Search only this field. Without this, a text is searched by keywords and by meaning, as far as
+    /// the collection has both.
+    #[arg(long = "in", value_name = "FIELD")]
+    within: Vec<String>,
+    /// Maximum number of hits.
+    #[arg(long, default_value_t = 10)]
+    limit: u64,
+}
+
+/// The flags of `holdfast query`.
+#[derive(Debug, Args)]
+pub struct QueryFlags {
+    #[command(flatten)]
+    rows: RowFlags,
+    /// Maximum number of rows. `holdfast export` writes all.
+    #[arg(long, default_value_t = 100)]
+    limit: u64,
+    /// Print only the number of rows that match.
+    #[arg(long, conflicts_with_all = ["limit", "fields"])]
+    count: bool,
+}
+
+/// The flags of `holdfast namespaces`.
+#[derive(Debug, Args)]
+pub struct NamespacesFlags {
+    /// The collection. COLLECTION@TIME reads its past.
+    #[arg(value_name = "[DATABASE.]COLLECTION")]
+    collection: String,
+    /// Only the names that begin with this.
+    #[arg(long, value_name = "TEXT")]
+    prefix: Option<String>,
+}
+
+/// The flags of `holdfast delete`.
+#[derive(Debug, Args)]
+pub struct DeleteFlags {
+    /// The collection.
+    #[arg(value_name = "[DATABASE.]COLLECTION")]
+    collection: String,
+    /// The namespace, if the collection has namespaces.
+    #[arg(long, value_name = "NAME")]
+    namespace: Option<String>,
+    /// The rows to delete, such as 'year < 1900'.
+    #[arg(long, value_name = "EXPRESSION", value_parser = NonEmptyStringValueParser::new())]
+    filter: String,
+    #[command(flatten)]
+    confirm: ConfirmFlags,
+}
+
+/// The flags of `holdfast drop`.
+#[derive(Debug, Args)]
+pub struct DropFlags {
+    /// The collection.
+    #[arg(value_name = "[DATABASE.]COLLECTION")]
+    collection: String,
+    /// Drop only this namespace. The collection and its other namespaces stay.
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    namespace: Option<String>,
+    #[command(flatten)]
+    confirm: ConfirmFlags,
+}
+
+/// Connects to the database of a collection. Also returns the collection's name there.
+pub async fn connect<'c>(
+    remote: &RemoteFlags,
+    collection: &'c str,
+) -> anyhow::Result<(Server, &'c str)> {
+    // Split off `@TIME` first, because a time may contain a dot too.
+    let (database, _) = split_collection(collection.split('@').next().unwrap_or_default());
+    let name = &collection[database.map_or(0, |it| it.len() + 1)..];
+    let server = remote.connect_to_milvus_api().await?;
+    Ok((
+        server.in_database(database.unwrap_or(DEFAULT_DATABASE)),
+        name,
+    ))
+}
+
+impl RowFlags {
+    fn selection(&self, limit: u64) -> Selection {
+        Selection {
+            namespace: self.namespace.clone(),
+            filter: self.filter.clone().unwrap_or_default(),
+            fields: self.fields.clone(),
+            limit,
+        }
+    }
+
+    /// Formats rows as a table. A row with a score starts with that score.
+    fn table(&self, rows: &[(Option<f32>, Row)]) -> String {
+        let mut names: Vec<&str> = Vec::new();
+        for name in rows.iter().flat_map(|it| it.1.keys()) {
+            if !names.contains(&&**name) {
+                names.push(name);
+            }
+        }
+        let score = rows.first().and_then(|it| it.0).map(|_| "SCORE");
+        let mut table = Table::new(&[score.as_slice(), &names].concat());
+        for (score, row) in rows {
+            let cell = |name: &&str| {
+                let text = match row.get(*name).unwrap_or(&Value::Null) {
+                    Value::String(text) => text.clone(),
+                    other => other.to_string(),
+                };
+                match text.char_indices().nth(CELL_CHARS_MAX) {
+                    Some((end, _)) if !self.fields.iter().any(|it| it == name) => {
+                        format!("{}…", &text[..end])
+                    }
+                    _ => text,
+                }
+            };
+            table.row(
+                score
+                    .iter()
+                    .map(|it| format!("{it:.4}"))
+                    .chain(names.iter().map(cell)),
+            );
+        }
+        let mut text = String::new();
+        table.print(&mut text, "no rows match");
+        text
+    }
+}
+
+/// Runs `holdfast search`. Returns its output.
+pub async fn search(remote: &RemoteFlags, flags: &SearchFlags) -> anyhow::Result<String> {
+    let (server, name) = connect(remote, &flags.rows.collection).await?;
+    let at = Collection {
+        server: &server,
+        name,
+    };
+    let selection = flags.rows.selection(flags.limit);
+    let hits = rows::search(at, &flags.query, &flags.within, &selection);
+    let hits = names::needing(remote, &flags.rows.collection, hits).await?;
+    if remote.json {
+        return Ok(serde_json::to_string_pretty(&hits)? + "\n");
+    }
+    let scored = hits.into_iter().map(|it| (Some(it.distance), it.entity));
+    Ok(flags.rows.table(&Vec::from_iter(scored)))
+}
+
+/// Runs `holdfast query`. Returns its output.
+pub async fn query(remote: &RemoteFlags, flags: &QueryFlags) -> anyhow::Result<String> {
+    let (server, name) = connect(remote, &flags.rows.collection).await?;
+    let at = Collection {
+        server: &server,
+        name,
+    };
+    let selection = flags.rows.selection(flags.limit);
+    let collection = &flags.rows.collection;
+    if flags.count {
+        let count = names::needing(remote, collection, rows::count(at, &selection)).await?;
+        return Ok(format!("{count}\n"));
+    }
+    let (rows, total) = names::needing(remote, collection, rows::query(at, &selection)).await?;
+    let more = match rows.len() as u64 {
+        shown if shown < total => format!(
+            "These are the first {shown} of {total} rows. Raise --limit, or use holdfast export.\n"
+        ),
+        _ => String::new(),
+    };
+    if remote.json {
+        drop(std::io::stderr().write_all(more.as_bytes()));
+        return Ok(format!("{:#}\n", json!(rows)));
+    }
+    Ok(flags
+        .rows
+        .table(&Vec::from_iter(rows.into_iter().map(|it| (None, it))))
+        + &more)
+}
+
+/// Runs `holdfast namespaces`. Returns its output.
+pub async fn namespaces(remote: &RemoteFlags, flags: &NamespacesFlags) -> anyhow::Result<String> {
+    let (server, name) = connect(remote, &flags.collection).await?;
+    let at = Collection {
+        server: &server,
+        name,
+    };
+    let prefix = flags.prefix.as_deref().unwrap_or_default();
+    let listing = holdfast_client::namespaces::list(at, prefix);
+    let names = names::needing(remote, &flags.collection, listing).await?;
+    if remote.json {
+        return Ok(serde_json::to_string_pretty(&names)? + "\n");
+    }
+    Ok(names.into_iter().map(|name| name + "\n").collect())
+}
+
+/// Runs `holdfast delete`. Returns its output.
+pub async fn delete(remote: &RemoteFlags, flags: &DeleteFlags) -> anyhow::Result<String> {
+    let DeleteFlags {
+        collection,
+        namespace,
+        filter,
+        confirm,
+    } = flags;
+    let (server, name) = connect(remote, collection).await?;
+    let at = Collection {
+        server: &server,
+        name,
+    };
+    let selection = Selection::of(namespace.clone(), filter.clone());
+    let effect = async {
+        let count = names::needing(remote, collection, rows::count(at, &selection)).await?;
+        Ok(format!(
+            "This deletes {} of {collection}.",
+            counted(count, "row")
+        ))
+    };
+    if !confirm.allows(remote.json, effect).await? {
+        return Ok(String::new());
+    }
+    let deleted = names::needing(remote, collection, rows::delete(at, &selection)).await?;
+    let undo = (deleted.rows > 0).then(|| {
+        let mut words = vec!["holdfast restore rows".to_owned(), operand(collection)];
+        words.extend(namespace.as_deref().map(|it| option("--namespace", it)));
+        words.extend([
+            option("--filter", filter),
+            option("--at", &deleted.before.to_moment()),
+        ]);
+        words.join(" ")
+    });
+    let text = match &undo {
+        Some(undo) => format!(
+            "Deleted {}. {}",
+            counted(deleted.rows, "row"),
+            undo_advice(undo)
+        ),
+        None => "No rows match.\n".to_owned(),
+    };
+    let json = json!({ "deleted": deleted.rows, "undo": undo });
+    Ok(Answer { json, text }.shown(remote.json))
+}
+
+/// Runs `holdfast drop`. Returns its output.
+pub async fn drop_collection(remote: &RemoteFlags, flags: &DropFlags) -> anyhow::Result<String> {
+    let collection = &flags.collection;
+    let (server, name) = connect(remote, collection).await?;
+    let at = Collection {
+        server: &server,
+        name,
+    };
+    // The drop itself would also succeed for a mistyped name.
+    let describe = server.call(request!(DescribeCollectionRequest, at));
+    let described = names::needing(remote, collection, describe).await?;
+    if let Some(namespace) = &flags.namespace {
+        return drop_namespace(remote, flags, at, namespace).await;
+    }
+    let effect = match described.schema {
+        Some(schema) if schema.enable_namespace => {
+            format!("This drops {collection} with all its namespaces.")
+        }
+        _ => format!("This drops {collection} with all its rows."),
+    };
+    if !flags.confirm.allows_this(remote.json, &effect)? {
+        return Ok(String::new());
+    }
+    server.call(request!(DropCollectionRequest, at)).await?;
+    let undo = format!("holdfast restore dropped {}", operand(collection));
+    let text = format!("Dropped {collection}. {}", undo_advice(&undo));
+    let json = json!({ "dropped": collection, "undo": undo });
+    Ok(Answer { json, text }.shown(remote.json))
+}
+
+async fn drop_namespace(
+    remote: &RemoteFlags,
+    flags: &DropFlags,
+    at: Collection<'_>,
+    namespace: &str,
+) -> anyhow::Result<String> {
+    let collection = &flags.collection;
+    let all = Selection::of(Some(namespace.to_owned()), String::new());
+    let count = rows::count(at, &all).await?;
+    ensure!(
+        count > 0,
+        "{collection} has no namespace {namespace:?}: `holdfast namespaces {}` lists those that it has",
+        operand(collection)
+    );
+    let what = format!(
+        "the namespace {namespace:?} of {collection} with {}",
+        counted(count, "row")
+    );
+    if !flags
+        .confirm
+        .allows_this(remote.json, &format!("This drops {what}."))?
+    {
+        return Ok(String::new());
+    }
+    let before = rows::moment_now(at, &all).await?;
+    let drop = request!(DropNamespaceRequest, at, namespace_name: namespace.to_owned());
+    at.server.call(drop).await?;
+    let undo = format!(
+        "holdfast restore namespace {} {} {}",
+        operand(collection),
+        option("--namespace", namespace),
+        option("--at", &before.to_moment())
+    );
+    let text = format!("Dropped {what}. {}", undo_advice(&undo));
+    let json =
+        json!({ "dropped": collection, "namespace": namespace, "rows": count, "undo": undo });
+    Ok(Answer { json, text }.shown(remote.json))
+}
+
+fn undo_advice(command: &str) -> String {
+    format!("Within the recovery window, this undoes it: {command}\n")
+}
