@@ -303,7 +303,8 @@ class Drill:
         second.run("sudo systemctl stop holdfast-etcd")
         assert re.search("etcd member node-2 at .*: down", self.type("holdfast status"))
         assert "etcd member node-2 is down" in self.refused("holdfast ctl check --expect zones")
-        assert "node-2" in self.refused(f"holdfast health --restart --http-address {FIRST}:9091")
+        login = "--ca-file cluster/ca.pem --token-file cluster/root.token"
+        assert "node-2" in self.refused(f"holdfast health --restart --http-address {FIRST}:9091 {login}")
         assert "misses that of node-2" in self.refused("holdfast cluster remove node-5")
         wait_until("the alert is pending", lambda: "HoldfastEtcdMemberDown" in alerts(), timeout=150)
         second.run("sudo systemctl start holdfast-etcd")
