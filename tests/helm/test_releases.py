@@ -95,7 +95,8 @@ def test_separate_roles_serve_through_a_rolling_restart(new_release):
     wait_until("the autoscaler has added a proxy", lambda: len(release.servers()) == 12, 120, 1)
     release.wait()
     with closing(MilvusClient(**release.login())) as client:
-        release.wait_for_tier("zones")
+        # A single member of etcd does not survive the loss of its zone.
+        release.wait_for_tier("bucket")
         create_books(client)
         restart_in_turn(release, client, ZONES, values)
 

@@ -175,8 +175,8 @@ fn the_first_queries_get_more_effort_as_soon_as_samples_show_the_need() {
             needed: 2.0,
             ..EASY
         };
-        world.mix(1, queries, 130);
-        let missed = world.mix(1, queries, 100);
+        world.run(queries, 150);
+        let missed = world.run(queries, 100);
         assert!(missed < 3.0 * ALLOWED, "{missed}");
     });
 }
