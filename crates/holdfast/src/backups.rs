@@ -54,14 +54,7 @@ pub(crate) async fn backup(
             name: None,
             plan: None,
         }),
-        BackupCommand::Show { backup, .. } => {
-            let BackupName { location, name } = backup.resolve()?;
-            BackupTask::List(ListBackups {
-                location,
-                name: Some(name),
-                plan: None,
-            })
-        }
+        BackupCommand::Show { backup, .. } => show_task(backup.resolve()?),
         BackupCommand::Verify {
             backup, restore, ..
         } => {
@@ -85,6 +78,15 @@ pub(crate) async fn backup(
     run(host, flags, local.as_ref(), task).await
 }
 
+/// Builds the task that shows one backup.
+fn show_task(BackupName { location, name }: BackupName) -> BackupTask {
+    BackupTask::List(ListBackups {
+        location,
+        name: Some(name),
+        plan: None,
+    })
+}
+
 /// Describes a backup that is about to be deleted. One that can't be read is deleted only with `--yes`, or in a script.
 async fn effect_of_deleting(
     host: &dyn Host,
@@ -92,11 +94,7 @@ async fn effect_of_deleting(
     backup: BackupName,
 ) -> anyhow::Result<String> {
     let effect = format!("This deletes the backup {} for good.", backup.name);
-    let show = BackupTask::List(ListBackups {
-        location: backup.location,
-        name: Some(backup.name),
-        plan: None,
-    });
+    let show = show_task(backup);
     let (report, progress) = remote::run(host, flags, show.clone()).await?;
     Ok(backup_text::text(&show, &report, &progress) + &effect)
 }

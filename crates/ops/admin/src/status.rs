@@ -62,9 +62,9 @@ pub struct Status {
 /// A member of etcd.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct EtcdMemberStatus {
-    /// Its name.
+    /// The name of the member.
     pub name: String,
-    /// The address that it advertises to clients.
+    /// The address that the member advertises to clients.
     pub address: String,
     /// `ok`, `down`, `learner` while it joins, or `unknown` if no known address leads to it alone.
     pub state: String,

@@ -5,7 +5,7 @@ use holdfast_proto::{
     kv,
     milvus::{
         common::ConsistencyLevel,
-        milvus::QueryRequest,
+        milvus::{IndexDescription, QueryRequest},
         schema::{self as wire, FunctionType, field_data::Field, scalar_field::Data},
     },
     schema::{field_to_domain, struct_to_domain},
@@ -14,12 +14,14 @@ use holdfast_types::{
     CollectionSchema, FieldId, FieldSchema, FunctionId, FunctionKind, FunctionSchema,
 };
 
-use crate::server::Server;
+use crate::server::{Collection, Server, request};
 
 /// The property of an exported schema that lists the collection's indexes in JSON: name, field and parameters of each.
 pub const EXPORTED_INDEXES: &str = "export.indexes";
 /// The error code of `DescribeIndex` for a collection without indexes.
 pub const NO_INDEX: i32 = 700;
+/// The `error_code` with which older servers say the same as [`NO_INDEX`].
+const OLDER_NO_INDEX: i32 = 25;
 
 /// Converts the schema that a server describes. After schema changes, it may break the rules for
 /// new collections.
@@ -74,6 +76,17 @@ pub fn schema(described: &wire::CollectionSchema) -> anyhow::Result<CollectionSc
         enable_dynamic_field: described.enable_dynamic_field,
         version: described.version,
     })
+}
+
+/// The indexes of a collection, which may have none.
+///
+/// # Errors
+/// The call fails.
+pub async fn indexes(of: Collection<'_>) -> anyhow::Result<Vec<IndexDescription>> {
+    match of.server.ask(request!(DescribeIndexRequest, of)).await? {
+        Err(none) if none.codes.0 == NO_INDEX || none.codes.1 == OLDER_NO_INDEX => Ok(Vec::new()),
+        answer => Ok(answer?.index_descriptions),
+    }
 }
 
 /// The number of rows that a query finds now.

@@ -190,11 +190,19 @@ impl Server {
     /// # Errors
     /// A file can't be read, nothing answers, or the login is refused.
     pub async fn connect(address: &Address) -> anyhow::Result<Self> {
-        let Address { uri, flags, .. } = address;
+        Self::try_login(Client::connect(address.clone()).await?).await
+    }
+
+    /// Tries the login on a connection that is open.
+    ///
+    /// # Errors
+    /// Nothing answers, or the login is refused.
+    pub async fn try_login(client: Client) -> anyhow::Result<Self> {
+        let Address { uri, flags, .. } = client.address.clone();
         let advice = format!(
             "no server answers at {uri}: check the address; for TLS give {flags}ca-file, and {flags}cert-file if it demands a client certificate"
         );
-        let server = Self::from(Client::connect(address.clone()).await?);
+        let server = Self::from(client);
         let version = api::GetVersionRequest::default();
         let asked = server.ask_within(version, Duration::ZERO).await;
         match asked.context(advice)? {

@@ -73,7 +73,7 @@ pub enum RolesCommand {
     List,
     /// Create an access role without privileges.
     Create {
-        /// Its name.
+        /// The name of the new access role.
         role: String,
     },
     /// Give an access role a privilege.
@@ -111,13 +111,13 @@ pub enum ApiKeysCommand {
     List,
     /// Create an API key, and print it once. You must log in with a password.
     Create {
-        /// Its lifetime, such as 90days.
+        /// The lifetime of the key, such as 90days.
         #[arg(long, value_name = "DURATION")]
         expires_in: String,
-        /// The user whose privileges it has. Without this, you.
+        /// The user whose privileges the key has. Without this, you.
         #[arg(long, value_name = "NAME")]
         user: Option<String>,
-        /// What it is for.
+        /// What the key is for.
         #[arg(
             long,
             value_name = "TEXT",
@@ -129,7 +129,7 @@ pub enum ApiKeysCommand {
     /// Drop an API key.
     #[command(alias = "delete")]
     Drop {
-        /// Its id, as the list shows it.
+        /// The id of the key, as `holdfast api-keys` shows it.
         id: String,
         /// Whether to ask first.
         #[command(flatten)]

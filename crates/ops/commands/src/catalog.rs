@@ -43,7 +43,7 @@ pub enum CollectionsCommand {
         #[arg(value_name = "[DATABASE.]COLLECTION")]
         collection: String,
     },
-    /// The same as `holdfast drop`.
+    /// Drop a collection. This is a synonym of `holdfast drop`.
     #[command(hide = true, alias = "delete")]
     Drop(DropFlags),
 }
@@ -56,13 +56,13 @@ pub enum DatabasesCommand {
     List,
     /// Create a database.
     Create {
-        /// Its name.
+        /// The name of the new database.
         database: String,
     },
     /// Drop a database that has no collections.
     #[command(alias = "delete")]
     Drop {
-        /// Its name.
+        /// The name of the database.
         database: String,
         /// Whether to ask first.
         #[command(flatten)]
@@ -124,8 +124,8 @@ async fn list_collections(
     remote: &RemoteFlags,
     database: Option<String>,
 ) -> anyhow::Result<String> {
-    let server = remote.connect_to_milvus_api().await?;
     let client = remote.connect().await?;
+    let server = Server::try_login(client.clone()).await?;
     let databases = match database {
         Some(database) => vec![database],
         None => names::databases(&server).await?,

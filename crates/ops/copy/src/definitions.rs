@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use anyhow::{Context, bail, ensure};
+use holdfast_client::described::indexes;
 use holdfast_proto::{
     kv,
     milvus::{
@@ -39,8 +40,6 @@ const OF_TARGET: [&str; 6] = [
 ];
 /// The numbers that the protocol keeps for vector types.
 const VECTOR_TYPES: Range<i32> = 100..200;
-/// The `code` and the older `error_code` for a collection without indexes.
-const NO_INDEX: (i32, i32) = (holdfast_client::described::NO_INDEX, 25);
 
 /// A collection of the source, without the fields that are left out.
 pub(crate) struct Definition {
@@ -601,13 +600,6 @@ pub(crate) async fn describe(of: Collection<'_>) -> anyhow::Result<DescribeColle
 pub(crate) async fn partitions(of: Collection<'_>) -> anyhow::Result<Vec<String>> {
     let shown = of.server.call_if_known(request!(ShowPartitionsRequest, of));
     Ok(shown.await?.unwrap_or_default().partition_names)
-}
-
-async fn indexes(of: Collection<'_>) -> anyhow::Result<Vec<IndexDescription>> {
-    match of.server.ask(request!(DescribeIndexRequest, of)).await? {
-        Err(none) if none.codes.0 == NO_INDEX.0 || none.codes.1 == NO_INDEX.1 => Ok(Vec::new()),
-        answer => Ok(answer?.index_descriptions),
-    }
 }
 
 pub(crate) async fn set_property(of: Collection<'_>, key: &str, value: &str) -> anyhow::Result<()> {

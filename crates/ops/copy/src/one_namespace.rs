@@ -22,9 +22,9 @@ const UNFINISHED: &str = "copy.unfinished";
 /// The namespace to copy.
 #[derive(Clone, Debug)]
 pub struct OneNamespace {
-    /// Its name in the source.
+    /// The name of the namespace in the source.
     pub source: String,
-    /// Its name in the target.
+    /// The name of the namespace in the target.
     pub target: String,
 }
 

@@ -22,7 +22,7 @@ pub(crate) const KEPT_KEYS: &str = "/etc/holdfast/former-keys";
 /// Which services an installation starts.
 #[derive(Clone, Copy)]
 pub(crate) enum Services {
-    /// Those that do not run. The others go on as they are.
+    /// Every service that does not run is started. Running services go on as they are.
     All,
     /// etcd is restarted, and Holdfast is stopped until the next installation.
     OnlyEtcd,

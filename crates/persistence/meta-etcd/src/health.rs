@@ -21,13 +21,13 @@ const REUSED_FOR: Duration = Duration::from_millis(500);
 /// Whether a member of etcd does its part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberState {
-    /// It answers reads that need a quorum.
+    /// The member answers reads that need a quorum.
     Ok,
-    /// It does not answer, or is cut off from the others.
+    /// The member does not answer, or is cut off from the others.
     Down,
-    /// It is joining, and has no vote yet.
+    /// The member is joining, and has no vote yet.
     Learner,
-    /// No known address leads to it alone, as when etcd is behind a load balancer.
+    /// No known address leads to the member alone, as when etcd is behind a load balancer.
     Unknown,
 }
 

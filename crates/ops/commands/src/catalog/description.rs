@@ -1,7 +1,7 @@
 //! `holdfast collections describe`.
 
 use holdfast_client::{
-    described::NO_INDEX,
+    described,
     server::{Collection, request},
 };
 use holdfast_proto::{
@@ -22,10 +22,7 @@ pub(super) async fn describe(at: Collection<'_>) -> anyhow::Result<Answer> {
         .server
         .call(request!(DescribeCollectionRequest, at))
         .await?;
-    let indexes = match at.server.ask(request!(DescribeIndexRequest, at)).await? {
-        Err(none) if none.codes.0 == NO_INDEX => Vec::new(),
-        answer => answer?.index_descriptions,
-    };
+    let indexes = described::indexes(at).await?;
     let consistency = described.consistency_level().as_str_name();
     let schema = described.schema.unwrap_or_default();
     let declared = schema.fields.iter().filter(|it| !it.is_dynamic);
