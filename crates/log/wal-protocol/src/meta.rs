@@ -320,10 +320,13 @@ pub fn node_key(node: &str) -> String {
     format!("{NODE_PREFIX}{node}")
 }
 
+/// Prefix of the keys of the last [`NodeRegistration`]s of disks that were replaced or forgotten.
+pub const RETIRED_PREFIX: &str = "wal/retired/";
+
 /// Key of the last [`NodeRegistration`] of a disk that was replaced by another.
 #[must_use]
 pub fn retired_key(storage: StorageId) -> String {
-    format!("wal/retired/{storage}")
+    format!("{RETIRED_PREFIX}{storage}")
 }
 
 /// Prefix of the keys of [`LostDisk`]s.

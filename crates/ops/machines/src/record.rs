@@ -9,7 +9,7 @@ use holdfast_meta::{
     MetaStore, Txn, TxnOutcome,
     keys::{MACHINES, retired_node},
 };
-use holdfast_wal_protocol::meta::{NODE_PREFIX, NodeRegistration};
+use holdfast_wal_protocol::meta::{NODE_PREFIX, NodeRegistration, RETIRED_PREFIX};
 
 use crate::{
     folder::Folder,
@@ -17,9 +17,6 @@ use crate::{
     running::{RunningCluster, silent_machines},
     ssh,
 };
-
-/// Key prefix of the last registrations of log-nodes' disks that have left.
-const FORMER_DISKS: &str = "wal/retired/";
 
 /// The machines of a cluster, as the cluster knows them.
 pub(crate) struct Record {
@@ -66,7 +63,11 @@ impl Record {
         let mut machines =
             Vec::from_iter(registrations(NODE_PREFIX).await?.into_iter().map(machine));
         let mut retired = BTreeSet::new();
-        for former in registrations(FORMER_DISKS).await?.into_iter().map(machine) {
+        for former in registrations(RETIRED_PREFIX)
+            .await?
+            .into_iter()
+            .map(machine)
+        {
             if machines.iter().any(|it| it.name == former.name) {
                 // The machine has got another disk.
             } else if former.has_etcd {

@@ -19,7 +19,10 @@ use holdfast_storage::{Mirror, mirror::Position};
 use holdfast_types::ChannelId;
 use holdfast_wal_protocol::{
     Copies, StorageId,
-    meta::{LOST_DISK_PREFIX, LostDisk, NODE_PREFIX, NodeRegistration, SegmentDescriptor},
+    meta::{
+        LOST_DISK_PREFIX, LostDisk, NODE_PREFIX, NodeRegistration, RETIRED_PREFIX,
+        SegmentDescriptor,
+    },
     place::CopyRule,
 };
 
@@ -27,8 +30,6 @@ use super::{DiskReport, logs::Uploaded};
 
 /// Prefix of all keys of the logs.
 const LOGS: &str = "wal/";
-/// Prefix of the last registrations of disks that were replaced or forgotten.
-const RETIRED: &str = "wal/retired/";
 /// Key prefix for disks that hold a log segment which is not uploaded yet. These keys exist only in
 /// the object store's list of disks. Each has the disk's id, then the name of its node.
 const NEEDED: &str = "needed/";
@@ -92,7 +93,7 @@ async fn note_changes(etcd: &EtcdStore, mirror: &Mirror) -> anyhow::Result<()> {
 fn note(logs: &Range) -> Vec<(String, Bytes)> {
     let mut keys = BTreeMap::new();
     for item in &logs.items {
-        let prefixes = [NODE_PREFIX, RETIRED, LOST_DISK_PREFIX];
+        let prefixes = [NODE_PREFIX, RETIRED_PREFIX, LOST_DISK_PREFIX];
         if prefixes.iter().any(|prefix| item.key.starts_with(prefix)) {
             keys.insert(item.key.clone(), item.value.clone());
         } else if item.key.contains("/seg/")
@@ -150,7 +151,7 @@ impl KnownDisks {
             if key.starts_with(NODE_PREFIX) {
                 let node = NodeRegistration::decode(key, value)?;
                 known.registered.insert(node.storage, node);
-            } else if key.starts_with(RETIRED) {
+            } else if key.starts_with(RETIRED_PREFIX) {
                 let node = NodeRegistration::decode(key, value)?;
                 known.retired.insert(node.storage);
                 known.kept.push((key.clone(), value.clone()));
