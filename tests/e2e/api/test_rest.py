@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import http.client
 import json
 import re
@@ -35,6 +36,24 @@ def test_rows_written_by_rest_are_read_by_pymilvus_and_the_other_way_round(clien
     assert rest("entities/delete", collectionName=simple, filter="id < {n}", exprParams={"n": 2}) == {"deleteCount": 2}
     assert rest("entities/delete", collectionName=simple, id=2) == {"deleteCount": 1}
     assert rest("entities/query", collectionName=simple, outputFields=["count(*)"]) == [{"count(*)": 4}]
+
+
+def test_float_vectors_may_be_base64(rest, simple):
+    def encoded(numbers):
+        return base64.b64encode(np.array(numbers, "<f4").tobytes()).decode()
+
+    rows = simple_rows(range(3))
+    rest(
+        "entities/insert",
+        collectionName=simple,
+        data=[rows[0], *(r | {"vector": encoded(r["vector"])} for r in rows[1:])],
+    )
+    [hit] = rest("entities/search", collectionName=simple, data=[encoded(rows[2]["vector"])], limit=1)
+    assert hit["id"] == 2
+    for wrong, why in [(encoded([1, 2, 3]), "12 bytes"), ("no vector", "base64"), (encoded([np.nan] * 4), "NaN")]:
+        assert why in rest.refused("entities/insert", collectionName=simple, data=[rows[0] | {"vector": wrong}])[1]
+        assert rest.refused("entities/search", collectionName=simple, data=[wrong])[0] == PARAMETER
+    assert rest("entities/query", collectionName=simple, filter="id >= 0") == rows
 
 
 def test_a_collection_with_every_type_is_made_and_filled(client, rest, name):

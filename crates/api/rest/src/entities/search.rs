@@ -78,7 +78,7 @@ pub(crate) struct Search {
     namespace: Option<String>,
     #[serde(default)]
     partition_names: Vec<String>,
-    /// Query vectors: lists of numbers, sparse vectors as objects, others as base64. For `MAX_SIM`, lists of them.
+    /// Query vectors: lists of numbers or base64, and sparse vectors as objects. For `MAX_SIM`, lists of them.
     #[serde(default, rename = "data")]
     #[schemars(with = "Vec<serde_json::Value>")]
     _data: Option<IgnoredAny>,

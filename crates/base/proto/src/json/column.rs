@@ -116,6 +116,12 @@ impl<'s> Column<'s> {
         };
         match &mut self.values {
             Values::Scalars(values) => add_scalar(&self.data_type, values, value),
+            Values::Floats(values) if value.starts_with('"') => {
+                let vector = vector::encode(VectorType::Float, value)?;
+                let floats = vector.as_chunks().0.iter();
+                values.extend(floats.map(|bytes| f32::from_le_bytes(*bytes)));
+                check(vector.len(), 4 * self.dim, "bytes")
+            }
             Values::Floats(values) => {
                 let added = read::floats(value, values).map_err(|error| error.to_string())?;
                 Ok(4 * check(added, self.dim, "dimensions")?)

@@ -25,12 +25,17 @@ pub fn encode(data_type: VectorType, value: &str) -> Result<Vec<u8>, String> {
     }
     match data_type {
         VectorType::Sparse => sparse(value),
-        VectorType::Float => numbers(value, f32::to_le_bytes, |_| true),
         _ if value.starts_with('"') => {
             let text = read::plain(value).map_err(text_of)?;
             let bytes = BASE64_STANDARD.decode(&*text);
-            bytes.map_err(|error| format!("the text is not base64: {error}"))
+            bytes.map_err(|error| {
+                format!(
+                    "a vector is a list of numbers or its bytes in base64, and this text is not \
+                     base64: {error}"
+                )
+            })
         }
+        VectorType::Float => numbers(value, f32::to_le_bytes, |_| true),
         VectorType::Binary => serde_json::from_str(value).map_err(text_of),
         VectorType::Int8 => {
             let numbers: Vec<i8> = serde_json::from_str(value).map_err(text_of)?;
@@ -138,11 +143,15 @@ mod tests {
 
     #[test]
     fn text_is_base64() {
-        for data_type in [VectorType::Binary, VectorType::Float16, VectorType::Int8] {
+        for data_type in [
+            VectorType::Binary,
+            VectorType::Float,
+            VectorType::Float16,
+            VectorType::Int8,
+        ] {
             check(data_type, "\"AP8=\"", &[0, 255]);
             assert!(encode(data_type, "\"*\"").unwrap_err().contains("base64"));
         }
-        assert!(encode(VectorType::Float, "\"AP8=\"").is_err());
     }
 
     #[test]
