@@ -1,9 +1,21 @@
 """Starts Holdfast servers from Python, and makes the calls that pymilvus lacks."""
 
 from holdfast.admin import Admin
+from holdfast.arrays import insert, upsert
 from holdfast.binary import path_of_binary
-from holdfast.errors import AdminError, IncompleteError
+from holdfast.errors import AdminError, IncompleteError, WriteError
 from holdfast.milvus_lite import replace_milvus_lite
 from holdfast.server import Server, ServerError
 
-__all__ = ["Admin", "AdminError", "IncompleteError", "Server", "ServerError", "path_of_binary", "replace_milvus_lite"]
+__all__ = [
+    "Admin",
+    "AdminError",
+    "IncompleteError",
+    "Server",
+    "ServerError",
+    "WriteError",
+    "insert",
+    "path_of_binary",
+    "replace_milvus_lite",
+    "upsert",
+]

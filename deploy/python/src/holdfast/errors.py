@@ -1,4 +1,4 @@
-"""The errors of administrative calls."""
+"""The errors of administrative calls and of writes."""
 
 from __future__ import annotations
 
@@ -29,3 +29,18 @@ class IncompleteError(AdminError):
         # Pickle calls the constructor with these.
         self.args = (report,)
         self.report = report
+
+
+class WriteError(RuntimeError):
+    """An insert or upsert has stopped. ``keys`` are those of the first rows, which were stored before.
+
+    If the server did not answer, the rows of one further request may be stored too.
+    """
+
+    def __init__(self, keys: list[Any], message: str) -> None:
+        super().__init__(keys, message)
+        self.keys = keys
+        self.message = message
+
+    def __str__(self) -> str:
+        return f"{self.message} (after {len(self.keys):,} stored rows)" if self.keys else self.message
