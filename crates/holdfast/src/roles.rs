@@ -542,7 +542,7 @@ fn model_servers(
     )]
     let variable = |name: &str| std::env::var(name).ok();
     let servers = ModelServers::new(&config.models, variable);
-    let local = LocalModels::new(&config.models, &config.data_dir, pool, budget);
+    let local = LocalModels::new(&config.models, variable, &config.data_dir, pool, budget);
     Ok(Arc::new(
         servers
             .map_err(anyhow::Error::msg)

@@ -7,10 +7,12 @@ import urllib.request
 from contextlib import closing
 
 import pytest
+from backups import moment
 from embedding_server import create, embedding, vector
 from embedding_server import models as models
 from expect import PARAMETER, UNSUPPORTED, refused
 from pymilvus import AnnSearchRequest, DataType, Function, FunctionType, MilvusClient, MilvusException, RRFRanker
+from shell import Shell
 
 pytestmark = pytest.mark.process
 
@@ -120,15 +122,38 @@ def test_functions_are_added_changed_and_dropped_alone(served, models):
         client.add_collection_function("c", embedding())
     with refused(PARAMETER, "the same output"):
         client.add_collection_function("c", embedding("other"))
-    client.alter_collection_function("c", "dense", tei(ingestion_prompt="oo "))
+    client.alter_collection_function("c", "dense", embedding(max_client_batch_size=1, search_prompt="iii "))
     client.insert("c", [{"id": 3, "text": "iii"}])
+    assert client.search("c", ["x"], anns_field="vector", limit=1)[0].ids == [3]
     client.drop_collection_function("c", "dense")
     client.drop_collection_function("c", "dense")
     assert [f["name"] for f in client.describe_collection("c")["functions"]] == ["words"]
     client.insert("c", [{"id": 4, "text": "uuu", "vector": own}])
-    assert vectors(client, "c") == {1: own, 2: vector("eee"), 3: vector("oo iii"), 4: own}
+    assert vectors(client, "c") == {1: own, 2: vector("eee"), 3: vector("iii"), 4: own}
     with refused(PARAMETER, "function dense not found"):
         client.alter_collection_function("c", "dense", tei())
+
+
+def test_a_field_never_gets_the_vectors_of_a_second_model(served):
+    server, client = served
+    create(client, "c", embedding())
+    client.insert("c", [{"id": 1, "text": "aaa"}])
+    then = moment()
+    for other in (embedding(model_name="other"), embedding(ingestion_prompt="oo "), tei()):
+        with refused(PARAMETER, 'one model .*"vowels".* add a new field'):
+            client.alter_collection_function("c", "dense", other)
+    client.drop_collection_function("c", "dense")
+    with refused(PARAMETER, "add a new field"):
+        client.add_collection_function("c", tei())
+    client.add_collection_function("c", embedding())
+
+    client.delete("c", [1])
+    client.flush("c")
+    client.alter_collection_function("c", "dense", embedding(ingestion_prompt="oo "))
+    client.insert("c", [{"id": 2, "text": "eee"}])
+    restore = ("restore", "rows", "c", "--filter", "id == 1", "--at", then)
+    assert "another embedding model for field vector" in Shell(server).refused(*restore)
+    assert vectors(client, "c") == {2: vector("oo eee")}
 
 
 def test_rest_searches_by_text(served, models):

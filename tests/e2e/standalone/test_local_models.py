@@ -8,7 +8,7 @@ import pytest
 from embedding_server import create, embedding
 from model_hub import MODEL, WORDS, write_model
 from model_hub import hub as hub
-from pymilvus import MilvusClient, MilvusException
+from pymilvus import DataType, MilvusClient, MilvusException
 from server import run_holdfast, wait_until
 from shell import Shell
 from shell import write as write
@@ -72,6 +72,7 @@ def test_a_client_gets_only_allowed_models_and_learns_what_is_wrong(start_server
     ("file", "config", "expect"),
     [
         ("1_Pooling/config.json", {"pooling_mode_cls_token": True}, [0, 1, 0]),
+        ("1_Pooling/config.json", {"pooling_mode": "cls", "include_prompt": True}, [0, 1, 0]),
         ("sentence_bert_config.json", {"max_seq_length": 2}, [0.6, 0.8, 0]),
     ],
 )
@@ -86,6 +87,55 @@ def test_a_model_in_a_folder_follows_its_configuration(start_server, hub, tmp_pa
         client.insert("notes", {"id": 1, "text": "cat cat cat"})
         assert client.get("notes", 1, ["vector"])[0]["vector"] == pytest.approx(expect)
     assert hub.asked == []
+
+
+def test_a_new_function_records_how_its_model_is_run_and_an_old_one_stays(start_server, hub, write):
+    long = "cat " * 256 + "car " * 144
+
+    def stored(name, text):
+        client.upsert(name, {"id": 1, "text": text})
+        return client.get(name, 1, ["vector"])[0]["vector"]
+
+    def function(name):
+        return client.describe_collection(name)["functions"][1]
+
+    server = start_server(env=hub.env)
+    notes = Shell(server)("import", write("id,text\n1,cat\n"), "--embed", "text")["notes"]
+    assert any("pooling is mean; max_tokens is 256; it needs no ingestion_prompt" in note for note in notes)
+    with closing(MilvusClient(server.uri)) as client:
+        create(client, "old", local(), 3, text=DataType.TEXT)
+        folder = server.data_dir / "models" / MODEL
+        (folder / "tokenizer_config.json").write_text('{"model_max_length": 512}')
+        (folder / "config_sentence_transformers.json").write_text('{"prompts": {"query": "car ", "passage": "dog "}}')
+        server.restart()
+        create(client, "copy", embedding(**function("old")["params"]), 3, text=DataType.TEXT)
+        create(client, "new", local(), 3, text=DataType.TEXT)
+        create(client, "own", local(pooling="cls", ingestion_prompt=""), 3)
+        assert stored("old", long) == stored("copy", long) == stored("own", "cat car") == [1, 0, 0]
+        assert stored("new", long) == pytest.approx([0.8, 0.6, 1 / 960])
+        assert client.search("own", ["cat"], anns_field="vector")[0][0]["distance"] == pytest.approx(2)
+        assert function("own")["description"] == ""
+        assert "pooling is mean. " in function("new")["description"]
+
+
+def test_a_download_keeps_to_one_commit_and_follows_the_environment(start_server, hub, tmp_path):
+    offline = start_server(env=hub.env | {"HF_HUB_OFFLINE": "1"}, data_dir=tmp_path / "offline")
+    with closing(MilvusClient(offline.uri)) as client, pytest.raises(MilvusException, match="HF_HUB_OFFLINE is set"):
+        create(client, "notes", local(), 3)
+    assert hub.asked == []
+
+    hub.commit, hub.refusals = "ab" * 20, [429, 429, 401]
+    shutil.copytree(hub.folder, hub.folder.with_name(hub.commit))
+    # The branch has got another graph during the download.
+    (hub.folder / "onnx/model.onnx").write_text("no graph")
+    server = start_server(env=hub.env | {"HF_TOKEN": "hunter2"})
+    with closing(MilvusClient(server.uri)) as client:
+        with pytest.raises(MilvusException, match="401.*HF_TOKEN"):
+            create(client, "notes", local(), 3)
+        create(client, "notes", local(), 3)
+    assert (server.data_dir / "models" / MODEL / "commit.txt").read_text() == hub.commit + "\n"
+    assert hub.tokens == {"Bearer hunter2"}
+    assert "hunter2" not in server.tail(1000)
 
 
 def test_the_name_of_a_model_is_no_path():

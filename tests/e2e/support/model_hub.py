@@ -44,13 +44,24 @@ class Hub(SimpleHTTPRequestHandler):
     def do_GET(self):
         self.server.asked.append(self.path)
         self.server.answers.wait(120)
-        super().do_GET()
+        self.server.tokens.add(self.headers["Authorization"])
+        if self.server.refusals:
+            self.send_error(self.server.refusals.pop())
+        else:
+            super().do_GET()
+
+    def end_headers(self):
+        if self.server.commit:
+            self.send_header("X-Repo-Commit", self.server.commit)
+        super().end_headers()
 
 
 @pytest.fixture
 def hub(tmp_path):
     with ThreadingHTTPServer(("127.0.0.1", 0), functools.partial(Hub, directory=tmp_path / "hub")) as hub:
-        hub.asked = []
+        hub.asked, hub.tokens = [], set()
+        # The statuses of the next answers, and the commit that all answers name.
+        hub.refusals, hub.commit = [], None
         hub.answers = threading.Event()
         hub.answers.set()
         hub.folder = tmp_path / "hub" / MODEL / "resolve/main"

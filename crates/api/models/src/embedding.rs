@@ -1,8 +1,13 @@
 //! Models that turn texts into vectors, as functions of collections describe them.
 
+use std::ops::RangeInclusive;
+
 use holdfast_types::{Code, Failure};
 
-use crate::local::Choice;
+use crate::local::{
+    Choice,
+    config::{TOKENS_MAX, TOKENS_MIN},
+};
 
 /// A model that turns texts into vectors.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,6 +19,16 @@ pub struct EmbeddingModel {
     pub(crate) batch_max: usize,
     /// The address that the client names.
     pub(crate) endpoint: Option<String>,
+    pub(crate) prompts: Prompts,
+}
+
+/// What is prepended to texts. Many models were trained with such prefixes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Prompts {
+    /// For each text that is stored.
+    pub(crate) stored: String,
+    /// For each text that is searched for.
+    pub(crate) query: String,
 }
 
 /// The model server's protocol, with its protocol-specific parameters.
@@ -28,21 +43,13 @@ pub(crate) enum Protocol {
         user: Option<String>,
     },
     Tei {
-        /// Prepended to each text that is stored.
-        stored_prompt: String,
-        /// Prepended to each text that is searched for.
-        query_prompt: String,
         /// Whether texts that are too long for the model are truncated.
         truncate: bool,
         /// The end at which long texts are truncated.
         direction: Option<String>,
     },
     /// No server: the model runs in this process.
-    Local {
-        choice: Choice,
-        stored_prompt: String,
-        query_prompt: String,
-    },
+    Local(Choice),
 }
 
 /// What the vectors are for. Some models need to know.
@@ -54,6 +61,10 @@ pub enum Purpose {
     Search,
 }
 
+/// The parameter with [`Prompts::stored`].
+pub(crate) const INGESTION_PROMPT: &str = "ingestion_prompt";
+/// The parameter with [`Prompts::query`].
+pub(crate) const SEARCH_PROMPT: &str = "search_prompt";
 /// Maximum number of texts in a call that a client can ask for.
 const BATCH_MAX: usize = 1_024;
 /// The working memory of a local model for one text.
@@ -85,6 +96,10 @@ impl EmbeddingModel {
         };
         let batch_max = take("max_client_batch_size");
         let endpoint = take("endpoint").or_else(|| take("url"));
+        let prompts = Prompts {
+            stored: prompt(&mut take, INGESTION_PROMPT)?,
+            query: prompt(&mut take, SEARCH_PROMPT)?,
+        };
         let (protocol, usual_batch) = match provider.as_str() {
             "openai" => {
                 let name = take("model_name").ok_or_else(|| {
@@ -131,8 +146,11 @@ impl EmbeddingModel {
         Ok(Self {
             protocol,
             dim,
-            batch_max: batch_max.map_or(Ok(usual_batch), |text| batch(&text))?,
+            batch_max: batch_max.map_or(Ok(usual_batch), |text| {
+                number("max_client_batch_size", &text, 1..=BATCH_MAX)
+            })?,
             endpoint,
+            prompts,
         })
     }
 
@@ -147,7 +165,7 @@ impl EmbeddingModel {
         let prompt = self.prompt_bytes();
         let at_once = texts.min(self.batch_max * CALLS_MAX);
         let runs = match self.protocol {
-            Protocol::Local { .. } => at_once.div_ceil(self.batch_max) as u64,
+            Protocol::Local(_) => at_once.div_ceil(self.batch_max) as u64,
             Protocol::OpenAi { .. } | Protocol::Tei { .. } => 0,
         };
         (at_once as u64).saturating_mul((self.dim * NUMBER + prompt * COPIES) as u64)
@@ -156,19 +174,22 @@ impl EmbeddingModel {
 
     /// Maximum length of the prefix of each text.
     pub(crate) fn prompt_bytes(&self) -> usize {
-        match &self.protocol {
-            Protocol::OpenAi { .. } => 0,
-            Protocol::Tei {
-                stored_prompt,
-                query_prompt,
-                ..
-            }
-            | Protocol::Local {
-                stored_prompt,
-                query_prompt,
-                ..
-            } => stored_prompt.len().max(query_prompt.len()),
-        }
+        self.prompts.stored.len().max(self.prompts.query.len())
+    }
+
+    /// The texts with these numbers as the model gets them, each after its prompt.
+    pub(crate) fn inputs(
+        &self,
+        texts: &[String],
+        numbers: &[usize],
+        purpose: Purpose,
+    ) -> Vec<String> {
+        let prompt = match purpose {
+            Purpose::Store => &self.prompts.stored,
+            Purpose::Search => &self.prompts.query,
+        };
+        let input = |number: &usize| format!("{prompt}{}", texts[*number]);
+        numbers.iter().map(input).collect()
     }
 }
 
@@ -188,14 +209,10 @@ fn asks_dim(text: &str, dim: usize) -> Result<bool, Failure> {
     }
 }
 
-fn batch(text: &str) -> Result<usize, Failure> {
+fn number(key: &str, text: &str, range: RangeInclusive<usize>) -> Result<usize, Failure> {
     let number = text.trim().parse().ok();
-    let in_range = number.filter(|n| (1..=BATCH_MAX).contains(n));
-    in_range.ok_or_else(|| {
-        Failure::invalid(format!(
-            "max_client_batch_size: {text:?} is not in 1..={BATCH_MAX}"
-        ))
-    })
+    let in_range = number.filter(|n| range.contains(n));
+    in_range.ok_or_else(|| Failure::invalid(format!("{key}: {text:?} is not in {range:?}")))
 }
 
 fn boolean(
@@ -222,15 +239,17 @@ fn prompt(take: &mut impl FnMut(&str) -> Option<String>, key: &str) -> Result<St
 }
 
 fn local(take: &mut impl FnMut(&str) -> Option<String>) -> Result<Protocol, Failure> {
-    Ok(Protocol::Local {
-        choice: Choice {
-            name: take("model_name"),
-            hash: take("model_hash"),
-            waits: boolean(take, "wait")?.unwrap_or(true),
-        },
-        stored_prompt: prompt(take, "ingestion_prompt")?,
-        query_prompt: prompt(take, "search_prompt")?,
-    })
+    let pooling = take("pooling").map(|text| text.trim().to_ascii_lowercase().parse());
+    let pooling = pooling.transpose();
+    Ok(Protocol::Local(Choice {
+        name: take("model_name"),
+        hash: take("model_hash"),
+        waits: boolean(take, "wait")?.unwrap_or(true),
+        pooling: pooling.map_err(|why| Failure::invalid(format!("pooling: {why}")))?,
+        tokens: take("max_tokens")
+            .map(|text| number("max_tokens", &text, TOKENS_MIN..=TOKENS_MAX))
+            .transpose()?,
+    }))
 }
 
 fn tei(take: &mut impl FnMut(&str) -> Option<String>) -> Result<Protocol, Failure> {
@@ -246,8 +265,6 @@ fn tei(take: &mut impl FnMut(&str) -> Option<String>) -> Result<Protocol, Failur
     }
 
     Ok(Protocol::Tei {
-        stored_prompt: prompt(take, "ingestion_prompt")?,
-        query_prompt: prompt(take, "search_prompt")?,
         truncate,
         direction,
     })

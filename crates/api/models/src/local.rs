@@ -1,7 +1,10 @@
 //! Embedding models that run in this process. Each is downloaded and loaded on first use, and then stays in memory.
 
+pub(crate) mod config;
+pub(crate) mod definition;
 mod encoder;
 mod files;
+mod hub;
 
 use std::{
     collections::HashMap,
@@ -19,7 +22,12 @@ use holdfast_runtime::{CpuPool, MemoryBudget, MemoryKind, Reservation};
 use holdfast_types::{Code, Failure, ModelCause};
 use parking_lot::Mutex;
 
-use self::{encoder::Encoder, files::Progress};
+use self::{
+    config::{Config, Pooling, Reading},
+    encoder::Encoder,
+    files::Progress,
+    hub::Hub,
+};
 use crate::Options;
 
 /// How long a caller that shows the progress of a download waits for an answer.
@@ -34,21 +42,36 @@ pub(crate) struct Choice {
     pub(crate) hash: Option<String>,
     /// Whether the caller waits for a download, or wants an error that tells its progress.
     pub(crate) waits: bool,
+    /// Replaces the model's usual pooling.
+    pub(crate) pooling: Option<Pooling>,
+    /// Replaces the number of tokens that the model usually reads.
+    pub(crate) tokens: Option<usize>,
+}
+
+impl Choice {
+    /// How the function has its texts read, by a model that usually reads them in this way.
+    pub(crate) fn reading(&self, usual: Reading) -> Reading {
+        Reading {
+            pooling: self.pooling.unwrap_or(usual.pooling),
+            tokens: self.tokens.unwrap_or(usual.tokens),
+        }
+    }
 }
 
 /// A model that is ready to run.
 pub(crate) struct Loaded {
     pub(crate) name: String,
     pub(crate) hash: String,
+    pub(crate) config: Config,
     encoder: Encoder,
     _memory: Reservation,
 }
 
 impl Loaded {
     /// The vector of a text. Call it on the CPU pool.
-    pub(crate) fn encode(&self, text: &str) -> Result<Vec<f32>, Failure> {
+    pub(crate) fn encode(&self, text: &str, reading: Reading) -> Result<Vec<f32>, Failure> {
         self.encoder
-            .encode(text)
+            .encode(text, reading)
             .map_err(|error| Failure::invalid(format!("local model {}: {error}", self.name)))
     }
 }
@@ -64,6 +87,7 @@ struct Loading {
 pub struct LocalModels {
     options: Options,
     dir: PathBuf,
+    hub: Hub,
     pool: Arc<CpuPool>,
     budget: Arc<MemoryBudget>,
     models: Mutex<HashMap<String, Loading>>,
@@ -78,10 +102,11 @@ impl fmt::Debug for LocalModels {
 }
 
 impl LocalModels {
-    /// Creates the set without reading or downloading any model.
+    /// Creates the set without reading or downloading any model. `variable` reads an environment variable.
     #[must_use]
     pub fn new(
         options: &Options,
+        variable: impl Fn(&str) -> Option<String>,
         data_dir: &Path,
         pool: &Arc<CpuPool>,
         budget: &Arc<MemoryBudget>,
@@ -89,6 +114,7 @@ impl LocalModels {
         Self {
             options: options.clone(),
             dir: data_dir.join(&options.dir),
+            hub: Hub::new(options, variable),
             pool: Arc::clone(pool),
             budget: Arc::clone(budget),
             models: Mutex::default(),
@@ -170,28 +196,16 @@ impl LocalModels {
 
     async fn load(&self, name: &str, progress: &Progress) -> Result<Loaded, Failure> {
         let folder = self.dir.join(name);
-        let hub = self.options.hub_url.trim_end_matches('/');
         if tokio::fs::metadata(&folder).await.is_err() {
-            let missing = |why: &str| {
+            let downloaded = files::download(&self.hub, name, &folder, progress).await;
+            downloaded.map_err(|why| {
                 Failure::new(
                     Code::Unavailable,
                     format!(
                         "it can't be downloaded ({why}); the operator can put its files into models.dir"
                     ),
                 )
-            };
-            if hub.is_empty() {
-                return Err(missing("models.hub_url is empty"));
-            }
-            tracing::info!(model = name, hub, "downloading a model");
-            files::download(
-                &format!("{hub}/{name}"),
-                &folder,
-                self.options.timeout,
-                progress,
-            )
-            .await
-            .map_err(|error| missing(&error.to_string()))?;
+            })?;
         }
         let unusable = |why: String| {
             Failure::invalid(format!(
@@ -213,18 +227,22 @@ impl LocalModels {
                 )
             })?;
         let opening = self.pool.run(move || {
-            let (contents, hash) = files::read(&folder)?;
+            let files = files::read(&folder)?;
+            let encoder = Encoder::new(&files.tokenizer, files.graph);
             Ok((
-                Encoder::new(contents).map_err(|error| error.to_string())?,
-                hash,
+                encoder.map_err(|error| error.to_string())?,
+                files.configs,
+                files.hash,
             ))
         });
-        let (encoder, hash) = opening.await?.map_err(unusable)?;
+        let (encoder, configs, hash) = opening.await?.map_err(unusable)?;
+        let config = Config::read(name, &configs).map_err(unusable)?;
         memory.resize(2 * bytes);
         tracing::info!(model = name, hash, "loaded a model");
         Ok(Loaded {
             name: name.to_owned(),
             hash,
+            config,
             encoder,
             _memory: memory,
         })

@@ -13,6 +13,12 @@ pub const TEI_KEY: &str = "TEI_API_KEY";
 pub const OPENAI_KEY: &str = "OPENAI_API_KEY";
 /// The environment variable with the key for the server at [`Options::tei_embedding_url`].
 pub const TEI_EMBEDDING_KEY: &str = "TEI_EMBEDDING_API_KEY";
+/// The environment variable with the token for the hub at [`Options::hub_url`].
+pub const HUB_TOKEN: &str = "HF_TOKEN";
+/// The environment variable that turns downloads of models off.
+pub const HUB_OFFLINE: &str = "HF_HUB_OFFLINE";
+/// The local model that is allowed by default.
+pub(crate) const DEFAULT_MODEL: &str = "Xenova/all-MiniLM-L6-v2";
 
 /// The addresses of model servers, and the models that run in the server itself.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -54,7 +60,7 @@ impl Default for Options {
             tei_url: String::new(),
             openai_url: String::new(),
             tei_embedding_url: String::new(),
-            local: vec!["Xenova/all-MiniLM-L6-v2".to_owned()],
+            local: vec![DEFAULT_MODEL.to_owned()],
             dir: "models".into(),
             hub_url: "https://huggingface.co".to_owned(),
             timeout: Duration::from_secs(30),

@@ -5,7 +5,7 @@ use serde_json::{Value as Json, json};
 
 use crate::{
     Model, Provider,
-    embedding::{EmbeddingModel, Protocol, Purpose},
+    embedding::{EmbeddingModel, Protocol},
 };
 
 /// The path of the rerank endpoint.
@@ -85,7 +85,6 @@ const TOO_FEW: &str = "it does not answer for every text";
 pub(crate) fn embed(
     model: &EmbeddingModel,
     texts: &[String],
-    purpose: Purpose,
 ) -> Result<Vec<u8>, serde_json::Error> {
     #[derive(Serialize)]
     struct OpenAi<'a> {
@@ -98,13 +97,13 @@ pub(crate) fn embed(
     }
     #[derive(Serialize)]
     struct Tei<'a> {
-        inputs: Vec<String>,
+        inputs: &'a [String],
         truncate: bool,
         #[serde(skip_serializing_if = "Option::is_none")]
         truncation_direction: Option<&'a str>,
     }
     match &model.protocol {
-        Protocol::Local { .. } => Err(serde::ser::Error::custom("a local model has no server")),
+        Protocol::Local(_) => Err(serde::ser::Error::custom("a local model has no server")),
         Protocol::OpenAi {
             name,
             asks_dim,
@@ -116,22 +115,13 @@ pub(crate) fn embed(
             user: user.as_deref(),
         }),
         Protocol::Tei {
-            stored_prompt,
-            query_prompt,
             truncate,
             direction,
-        } => {
-            let prompt = match purpose {
-                Purpose::Store => stored_prompt,
-                Purpose::Search => query_prompt,
-            };
-            let inputs = texts.iter().map(|text| format!("{prompt}{text}"));
-            serde_json::to_vec(&Tei {
-                inputs: inputs.collect(),
-                truncate: *truncate,
-                truncation_direction: direction.as_deref(),
-            })
-        }
+        } => serde_json::to_vec(&Tei {
+            inputs: texts,
+            truncate: *truncate,
+            truncation_direction: direction.as_deref(),
+        }),
     }
 }
 
@@ -151,7 +141,7 @@ pub(crate) fn vectors(
         embedding: Vec<f32>,
     }
     let vectors = match model.protocol {
-        Protocol::Local { .. } => return Err("a local model has no server".to_owned()),
+        Protocol::Local(_) => return Err("a local model has no server".to_owned()),
         Protocol::Tei { .. } => read::<Vec<Vec<f32>>>(answer)?,
         Protocol::OpenAi { .. } => {
             let data = read::<Results>(answer)?.data;

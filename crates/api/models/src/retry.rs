@@ -11,8 +11,8 @@ use tokio::time::Instant;
 
 /// The first backoff, which doubles up to [`PAUSE_MAX`]. It applies if the server specifies no
 /// pause.
-const PAUSE_MIN: Duration = Duration::from_millis(200);
-const PAUSE_MAX: Duration = Duration::from_secs(16);
+pub(crate) const PAUSE_MIN: Duration = Duration::from_millis(200);
+pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(16);
 /// Maximum retries of a call that gets a server error.
 const REPEATS_MAX: u32 = 2;
 /// The usual window of a rate limit. A call that is rejected for longer may be too large to ever

@@ -3,12 +3,12 @@
 use std::{sync::Arc, time::Duration};
 
 use holdfast_runtime::CpuPool;
-use holdfast_types::{Code, Failure};
+use holdfast_types::{Code, Failure, FunctionSchema};
 
 use crate::{
     batches::{answer_all, divide},
     embedding::{CALLS_MAX, EmbeddingModel, Protocol, Purpose},
-    local::{Choice, Loaded, LocalModels},
+    local::{Choice, Loaded, LocalModels, definition},
     options::{self, Options},
     protocol,
     retry::{Patience, Refusal},
@@ -89,25 +89,22 @@ impl ModelServers {
             .await
     }
 
-    /// Adds the name and the hash of a local model to the parameters of a new function, so that every server gives the
-    /// same vectors for it or refuses. The parameters of other models stay as they are.
+    /// Completes a new function that has a local model, so that every server gives the same vectors for it
+    /// or refuses. Functions with other models stay as they are.
     ///
     /// # Errors
-    /// The model is not allowed, or can't be loaded.
-    pub async fn record_identity(
+    /// The model is not allowed, can't be loaded, or can't be run as its authors meant.
+    pub async fn complete(
         &self,
         model: &EmbeddingModel,
-        params: &mut Vec<(String, String)>,
+        function: &mut FunctionSchema,
     ) -> Result<(), Failure> {
-        if let Protocol::Local { choice, .. } = &model.protocol {
-            let loaded = self.local(choice).await?;
-            params.retain(|(key, _)| {
-                !["model_name", "model_hash", "wait"].contains(&&*key.to_ascii_lowercase())
-            });
-            params.push(("model_name".to_owned(), loaded.name.clone()));
-            params.push(("model_hash".to_owned(), loaded.hash.clone()));
+        match &model.protocol {
+            Protocol::Local(choice) => {
+                definition::complete(function, choice, &*self.local(choice).await?)
+            }
+            Protocol::OpenAi { .. } | Protocol::Tei { .. } => Ok(()),
         }
-        Ok(())
     }
 
     /// How relevant each text is for a query; larger is better. A rate limit is waited out, for
@@ -174,26 +171,16 @@ impl ModelServers {
         let (server, setting, path) = match &model.protocol {
             Protocol::OpenAi { .. } => (&self.openai, "models.openai_url", "/embeddings"),
             Protocol::Tei { .. } => (&self.tei_embedding, "models.tei_embedding_url", "/embed"),
-            Protocol::Local {
-                choice,
-                stored_prompt,
-                query_prompt,
-            } => {
-                let prompt = match purpose {
-                    Purpose::Store => stored_prompt,
-                    Purpose::Search => query_prompt,
-                };
+            Protocol::Local(choice) => {
                 let loaded = self.local(choice).await?;
+                let reading = choice.reading(loaded.config.usual);
                 let run = |batch: Vec<usize>| {
                     let loaded = Arc::clone(&loaded);
-                    let texts: Vec<String> = batch
-                        .into_iter()
-                        .map(|at| format!("{prompt}{}", texts[at]))
-                        .collect();
+                    let texts = model.inputs(texts, &batch, purpose);
                     let job = move || {
                         texts
                             .iter()
-                            .map(|text| loaded.encode(text))
+                            .map(|text| loaded.encode(text, reading))
                             .collect::<Result<_, _>>()
                     };
                     async move { check_dim(model, pool.run(job).await.map_err(Failure::from)??) }
@@ -208,7 +195,13 @@ impl ModelServers {
             check_is_at(server, named.strip_suffix(path).unwrap_or(named))?;
         }
         let call = |batch: Vec<usize>| {
-            embed_batch(pool, server, path, model, pick(texts, &batch), purpose)
+            embed_batch(
+                pool,
+                server,
+                path,
+                model,
+                model.inputs(texts, &batch, purpose),
+            )
         };
         answer_all(batches, CALLS_MAX, patience, vectors, call).await
     }
@@ -276,11 +269,10 @@ async fn embed_batch(
     path: &str,
     model: &EmbeddingModel,
     texts: Vec<String>,
-    purpose: Purpose,
 ) -> Result<Vec<Vec<f32>>, Refusal> {
     let count = texts.len();
     let asked = model.clone();
-    let request = pool.run(move || protocol::embed(&asked, &texts, purpose));
+    let request = pool.run(move || protocol::embed(&asked, &texts));
     let request = request
         .await
         .map_err(Failure::from)?

@@ -12,6 +12,7 @@
 //! | [`value`]           | one scalar value, and primary keys                           |
 //! | [`query_vector`]    | the vector that a search looks for                           |
 //! | [`schema`]          | collections and their fields                                 |
+//! | [`embedding`]       | which model the vectors of a field come from                 |
 //! | [`namespace`]       | the tenants of a collection, and their stored keys           |
 //! | [`sector`]          | the tree into which merges divide a large shard              |
 //! | [`columns`]         | how a field is laid out as an Arrow column                   |
@@ -29,6 +30,7 @@ pub mod backup;
 pub mod bm25;
 pub mod columns;
 pub mod data_type;
+pub mod embedding;
 pub mod failure;
 pub mod file_role;
 pub mod ids;

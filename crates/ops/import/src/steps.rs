@@ -18,7 +18,9 @@ use holdfast_proto::{
 };
 use holdfast_row_files::exported_schema;
 use holdfast_runtime::MemoryBudget;
-use holdfast_types::{CollectionSchema, DataType, Failure, Zone, namespace::NAMESPACE_COLUMN};
+use holdfast_types::{
+    CollectionSchema, DataType, Failure, FunctionKind, Zone, namespace::NAMESPACE_COLUMN,
+};
 use tokio::runtime::Handle;
 
 use crate::{
@@ -108,7 +110,18 @@ pub fn run(
 
     let mut target = match existing {
         Some(existing) => existing,
-        None => runtime.block_on(collection::create(at, planned.new, options, observer))?,
+        None => {
+            let created =
+                runtime.block_on(collection::create(at, planned.new, options, observer))?;
+            // The server describes what it had to guess about a model.
+            let functions = created.schema.functions_of(FunctionKind::TextEmbedding);
+            let described = functions.filter(|it| !it.description.is_empty());
+            report
+                .plan
+                .notes
+                .extend(described.map(|it| it.description.clone()));
+            created
+        }
     };
     target
         .schema

@@ -13,7 +13,7 @@ use holdfast_node_api::coordinator::{
 use holdfast_storage::SegmentEntry;
 use holdfast_types::{
     CollectionSchema, DataType, Failure, FieldId, FieldSchema, FileRole, FunctionId, FunctionKind,
-    FunctionSchema, IndexId, schema::FIRST_FUNCTION,
+    FunctionSchema, IndexId, embedding::EMBEDDED_BY, schema::FIRST_FUNCTION,
 };
 
 use crate::{
@@ -66,8 +66,21 @@ impl CoordinatorService {
         name: &CollectionName,
         change: FunctionChange,
     ) -> Result<(), Failure> {
-        self.change_schema(name, |meta| apply(Arc::make_mut(&mut meta.schema), &change))
-            .await
+        let has_rows = match change {
+            FunctionChange::Attach(_) | FunctionChange::Replace(_) => {
+                self.statistics(name, None).await?.rows > 0
+            }
+            FunctionChange::Detach(_) => false,
+        };
+        self.change_schema(name, |meta| {
+            let before = Arc::clone(&meta.schema);
+            apply(Arc::make_mut(&mut meta.schema), &change)?;
+            if has_rows {
+                check_same_models(&before, &meta.schema)?;
+            }
+            Ok(())
+        })
+        .await
     }
 
     pub(crate) async fn drop_function(
@@ -103,6 +116,7 @@ fn apply(schema: &mut CollectionSchema, change: &FunctionChange) -> Result<(), F
         functions.position(|f| f.name == name && f.kind == FunctionKind::TextEmbedding)
     };
     let not_found = |name: &str| Failure::invalid(format!("function {name} not found"));
+    let before = schema.clone();
     match change {
         FunctionChange::Attach(function) => {
             check_fields(schema, function, None)?;
@@ -125,7 +139,37 @@ fn apply(schema: &mut CollectionSchema, change: &FunctionChange) -> Result<(), F
             schema.functions.remove(at);
         }
     }
+    remember_models(&before, schema);
     next_version(schema)
+}
+
+/// Records the model in each field that has lost its function, and removes that record from each field that has
+/// a function. Without it, dropping one function and adding another would mix their vectors.
+fn remember_models(before: &CollectionSchema, schema: &mut CollectionSchema) {
+    for field in &mut schema.fields {
+        let Some(model) = before.model_of(field.id) else {
+            continue;
+        };
+        field.type_params.retain(|(key, _)| key != EMBEDDED_BY);
+        if schema.functions.iter().all(|it| it.output != field.id) {
+            field.type_params.push((EMBEDDED_BY.to_owned(), model));
+        }
+    }
+}
+
+/// Refuses a change after which searches would compare the vectors of two models.
+fn check_same_models(before: &CollectionSchema, after: &CollectionSchema) -> Result<(), Failure> {
+    for field in &after.fields {
+        if let Some((old, new)) = before.model_of(field.id).zip(after.model_of(field.id))
+            && old != new
+        {
+            return Err(Failure::invalid(format!(
+                "field {} has vectors of one model ({old}), which can't be compared with those of another ({new}): add a new field with a function for the new model, and upsert the texts",
+                field.name
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Checks a function against the schema as it is: its fields may have been dropped since the caller

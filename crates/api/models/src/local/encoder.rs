@@ -3,75 +3,26 @@
 use std::{error::Error, sync::Arc};
 
 use rten::{ModelOptions, RunOptions, ThreadPool, Value};
-use serde_json::Value as Json;
 use tokenizers::{EncodeOptions, Override, Tokenizer, TruncationParams};
 
-/// How many tokens of a text are read if the model does not say.
-const TOKENS_DEFAULT: usize = 256;
-/// Maximum number of tokens that any model reads, because memory grows with the square of the token
-/// count.
-const TOKENS_MAX: usize = 512;
+use super::config::{Pooling, Reading};
+
 /// Only the start of a text is split into tokens.
 const TEXT_BYTES_MAX: usize = 64 << 10;
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
-/// How the states of a text's tokens become one vector.
-#[derive(Clone, Copy)]
-enum Pooling {
-    Mean,
-    FirstToken,
-}
-
-impl Pooling {
-    fn from_config(config: &[u8]) -> Result<Self> {
-        if config.is_empty() {
-            return Ok(Self::Mean);
-        }
-        let config: serde_json::Map<String, Json> = serde_json::from_slice(config)?;
-        let modes: Vec<&str> = config
-            .iter()
-            .filter(|(_, value)| **value == true)
-            .filter_map(|(key, _)| key.strip_prefix("pooling_mode_"))
-            .collect();
-        match modes[..] {
-            ["mean_tokens"] => Ok(Self::Mean),
-            ["cls_token"] => Ok(Self::FirstToken),
-            _ => Err(format!(
-                "its pooling is {modes:?}, and only mean_tokens and cls_token are built"
-            )
-            .into()),
-        }
-    }
-}
-
 /// A model in memory.
 pub(super) struct Encoder {
     graph: rten::Model,
     tokenizer: Tokenizer,
-    tokenizing: EncodeOptions,
-    pooling: Pooling,
 }
 
 impl Encoder {
-    /// Takes the contents of the model's files. An optional file that the model lacks is empty.
-    pub(super) fn new([tokenizer, pooling, limits, modules, graph]: [Vec<u8>; 5]) -> Result<Self> {
-        if String::from_utf8_lossy(&modules).contains("Dense") {
-            return Err("it has a dense layer after the pooling, which is not built".into());
-        }
-        let mut tokens = TOKENS_DEFAULT;
-        if !limits.is_empty()
-            && let Some(limit) = serde_json::from_slice::<Json>(&limits)?["max_seq_length"].as_u64()
-        {
-            tokens = usize::try_from(limit)?.min(TOKENS_MAX);
-        }
-        let mut tokenizing = EncodeOptions::default();
-        tokenizing.padding = Override::Off;
-        tokenizing.truncation = TruncationParams::new(tokens).into();
+    /// Takes the contents of the files of the tokenizer and the graph.
+    pub(super) fn new(tokenizer: &[u8], graph: Vec<u8>) -> Result<Self> {
         Ok(Self {
-            pooling: Pooling::from_config(&pooling)?,
-            tokenizer: tokenizers::from_bytes(&tokenizer)?,
-            tokenizing,
+            tokenizer: tokenizers::from_bytes(tokenizer)?,
             graph: ModelOptions::with_all_ops()
                 .prepack_weights(true)
                 .load(graph)?,
@@ -79,9 +30,12 @@ impl Encoder {
     }
 
     /// The vector of a text. Texts run one by one, so that a vector does not depend on the other texts of a request.
-    pub(super) fn encode(&self, text: &str) -> Result<Vec<f32>> {
+    pub(super) fn encode(&self, text: &str, reading: Reading) -> Result<Vec<f32>> {
         let text = &text[..text.floor_char_boundary(TEXT_BYTES_MAX)];
-        let encodings = self.tokenizer.encode(text, &self.tokenizing).wait()?;
+        let mut tokenizing = EncodeOptions::default();
+        tokenizing.padding = Override::Off;
+        tokenizing.truncation = TruncationParams::new(reading.tokens).into();
+        let encodings = self.tokenizer.encode(text, &tokenizing).wait()?;
         let tokens: Vec<i32> = encodings
             .iter()
             .flat_map(tokenizers::Encoding::ids)
@@ -106,7 +60,7 @@ impl Encoder {
         let [states] = self.graph.run_n(inputs, [output], Some(options))?;
         let ([_, _, dim], states) = states.into_shape_vec::<f32, 3>()?;
 
-        let pooled_tokens = match self.pooling {
+        let pooled_tokens = match reading.pooling {
             Pooling::Mean => count,
             Pooling::FirstToken => 1,
         };

@@ -5,23 +5,28 @@ use std::{
     io,
     path::Path,
     sync::atomic::{AtomicU64, Ordering::Relaxed},
-    time::Duration,
 };
 
-use reqwest::{Client, StatusCode};
 use tokio::{fs, io::AsyncWriteExt};
+
+use super::hub::Hub;
 
 /// The file with the graph and its weights.
 pub(super) const GRAPH: &str = "onnx/model.onnx";
-/// The paths of a model's files, as sentence-transformers names them, and whether each is required. Collections store a
-/// hash of these files in this order, so the list must not change.
-const FILES: [(&str, bool); 5] = [
+/// The paths of a model's files, as sentence-transformers names them, and whether each is required.
+const FILES: [(&str, bool); 7] = [
     ("tokenizer.json", true),
     ("1_Pooling/config.json", false),
     ("sentence_bert_config.json", false),
     ("modules.json", false),
     (GRAPH, true),
+    ("tokenizer_config.json", false),
+    ("config_sentence_transformers.json", false),
 ];
+/// Collections store a hash of this many of the first [`FILES`], so those and their order must not change.
+const HASHED: usize = 5;
+/// The file in which a download records the commit that it has fetched.
+const COMMIT: &str = "commit.txt";
 /// The maximum size of an ONNX file.
 const FILE_BYTES_MAX: u64 = 2 << 30;
 /// How the name of an unfinished download's folder begins.
@@ -36,36 +41,70 @@ pub(super) struct Progress {
     pub(super) total: AtomicU64,
 }
 
-/// The contents of a model's files, and their hash.
-pub(super) fn read(folder: &Path) -> Result<([Vec<u8>; 5], String), String> {
-    let mut contents = <[Vec<u8>; 5]>::default();
-    let mut hasher = blake3::Hasher::new();
+/// The contents of a model's files.
+pub(super) struct Contents {
+    pub(super) tokenizer: Vec<u8>,
+    pub(super) graph: Vec<u8>,
+    pub(super) configs: Configs,
+    pub(super) hash: String,
+}
+
+/// The contents of the optional files. One that the model lacks is empty.
+pub(super) struct Configs {
+    pub(super) pooling: Vec<u8>,
+    pub(super) limits: Vec<u8>,
+    pub(super) modules: Vec<u8>,
+    pub(super) tokenizer: Vec<u8>,
+    pub(super) prompts: Vec<u8>,
+}
+
+/// Reads and hashes a model's files.
+pub(super) fn read(folder: &Path) -> Result<Contents, String> {
+    let mut contents = <[Vec<u8>; FILES.len()]>::default();
     for (content, (name, is_required)) in contents.iter_mut().zip(FILES) {
         match std::fs::read(folder.join(name)) {
             Ok(bytes) => *content = bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound && !is_required => {}
             Err(error) => return Err(format!("{name}: {error}")),
         }
+    }
+    let mut hasher = blake3::Hasher::new();
+    for content in &contents[..HASHED] {
         hasher
             .update(&(content.len() as u64).to_le_bytes())
             .update(content);
     }
-    Ok((contents, hasher.finalize().to_string()))
+    let [
+        tokenizer,
+        pooling,
+        limits,
+        modules,
+        graph,
+        tokenizer_config,
+        prompts,
+    ] = contents;
+    Ok(Contents {
+        tokenizer,
+        graph,
+        configs: Configs {
+            pooling,
+            limits,
+            modules,
+            tokenizer: tokenizer_config,
+            prompts,
+        },
+        hash: hasher.finalize().to_string(),
+    })
 }
 
-/// Downloads the model at `url` into `folder`, which appears only when it is complete.
+/// Downloads a model into `folder`, which appears only when it is complete. All files are of one commit, if
+/// the hub names its commits.
 pub(super) async fn download(
-    url: &str,
+    hub: &Hub,
+    model: &str,
     folder: &Path,
-    timeout: Duration,
     progress: &Progress,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
-    holdfast_tls::install_provider();
-    // Hubs redirect to the hosts of large files. No key and no user's text is sent, so redirects and proxies are safe.
-    let client = Client::builder()
-        .connect_timeout(timeout)
-        .read_timeout(timeout)
-        .build()?;
     let parent = folder.parent().unwrap_or(folder);
     fs::create_dir_all(parent).await?;
     let locked = parent.to_owned();
@@ -73,15 +112,14 @@ pub(super) async fn download(
     let partial = tempfile::Builder::new()
         .prefix(PARTIAL_PREFIX)
         .tempdir_in(parent)?;
+    let mut repository = hub.repository(model)?;
     for (name, is_required) in FILES {
-        let answer = client
-            .get(format!("{url}/resolve/main/{name}"))
-            .send()
-            .await?;
-        if answer.status() == StatusCode::NOT_FOUND && !is_required {
+        let Some(mut answer) = repository.file(name).await? else {
+            if is_required {
+                return Err(format!("the hub has no {name} for it").into());
+            }
             continue;
-        }
-        let mut answer = answer.error_for_status()?;
+        };
         let path = partial.path().join(name);
         fs::create_dir_all(path.parent().unwrap_or(partial.path())).await?;
         let mut file = fs::File::create(path).await?;
@@ -100,6 +138,9 @@ pub(super) async fn download(
         }
         file.flush().await?;
         file.sync_all().await?;
+    }
+    if let Some(commit) = repository.commit() {
+        fs::write(partial.path().join(COMMIT), format!("{commit}\n")).await?;
     }
     match fs::rename(partial.path(), folder).await {
         // Another process that shares the folder was faster.

@@ -266,6 +266,10 @@ impl<'r> Fitting<'r> {
                     (&now.data_type, now.dim, now.is_primary)
                         == (&field.data_type, field.dim, field.is_primary)
                         && !self.meta.schema.is_computed(now.id)
+                        && !self
+                            .meta
+                            .schema
+                            .has_another_model(now.id, &self.old.schema, field.id)
                 }
                 // Refuse: rows written without this field's values would not be written a second
                 // time.
@@ -281,7 +285,7 @@ impl<'r> Fitting<'r> {
                 let name = &field.name;
                 return Err(Failure::invalid(if self.meta.id == self.old.id {
                     format!(
-                        "its field {name} has another type than the salvaged values: drop that field, and apply the salvage again"
+                        "its field {name} has another type or embedding model than the salvaged values: drop that field, and apply the salvage again"
                     )
                 } else {
                     format!(

@@ -2,7 +2,7 @@
 //!
 //! A BM25 or MinHash function is added together with the field that it fills, and dropped with it. A
 //! TextEmbedding function is added to a field that exists, changed and dropped alone: existing
-//! vectors are kept. Each kind refuses the calls of the other, and says which call to use.
+//! vectors are kept, so the coordinator refuses another model for their field. Each kind refuses the calls of the other, and says which call to use.
 
 use std::sync::Arc;
 

@@ -133,12 +133,10 @@ pub(crate) async fn check_function(
     function: &mut FunctionSchema,
     calls: bool,
 ) -> Result<(), Failure> {
+    let asked = model(schema, function)?;
+    let completed = proxy.models.complete(&asked, function).await;
+    completed.map_err(|failure| within(function, failure))?;
     let model = model(schema, function)?;
-    proxy
-        .models
-        .record_identity(&model, &mut function.params)
-        .await
-        .map_err(|failure| within(function, failure))?;
     if calls {
         let _waiting = admit(proxy, function, MemoryKind::Incoming)?;
         let text = vec!["check".to_owned()];

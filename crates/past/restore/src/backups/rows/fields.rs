@@ -66,6 +66,12 @@ impl FieldMap {
                 && new.function_of(is.id).is_none()
                 && siblings.all(|sibling| earlier(sibling).is_none());
             match earlier(is) {
+                Some(was) if old.has_another_model(was.id, new, is.id) => {
+                    return Err(refused(&format!(
+                        "another embedding model for field {}",
+                        is.name
+                    )));
+                }
                 // Stored keys fit if the client's keys do.
                 Some(was) if is.is_stored_key() || fits(was, is) => shared.push((was.id, is.id)),
                 Some(_) => return Err(refused(&format!("another type for field {}", is.name))),
