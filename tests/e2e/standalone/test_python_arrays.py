@@ -102,6 +102,8 @@ def test_large_data_is_split_and_a_failure_names_the_stored_rows(holdfast, tmp_p
         ({"id": [1, 2, 3], "v": VECTORS}, "not int8"),
         ({"id": [1, 2, 3], "v": np.full((3, 4), 200)}, "not int8"),
         ({"id": [1, 2, 3], "v": np.full((3, 4), "1")}, "need numbers"),
+        ({"id": [1.5], "v": [[1, 2, 3, 4]]}, "id needs values of INT64"),
+        ({"id": [1], "v": [[1, 2, 3, 4]], "other": [1]}, "no field other"),
     ],
 )
 def test_wrong_data_is_refused(holdfast, client, name, data, why):

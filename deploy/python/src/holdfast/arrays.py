@@ -1,7 +1,6 @@
 """Inserts and upserts arrays and data frames through a client of pymilvus.
 
-pymilvus copies a vector into its request number by number, which takes far longer than the server needs to store it.
-Here, pymilvus encodes only the other fields, and the dense vectors are added as the bytes of their array.
+The client gives the connection, the login and the retries. The requests are encoded in `encoding`.
 """
 
 from __future__ import annotations
@@ -10,7 +9,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any
 
-from holdfast import columns
+from holdfast import columns, encoding
 from holdfast.errors import WriteError
 
 if TYPE_CHECKING:
@@ -19,14 +18,6 @@ if TYPE_CHECKING:
 # A request has at most so many rows, and at most so many bytes unless it has only one row.
 REQUEST_ROWS = 4096
 REQUEST_BYTES = 16 << 20
-# For each type of dense vectors, NumPy's name for its elements.
-ELEMENTS = {
-    "FLOAT_VECTOR": "float32",
-    "FLOAT16_VECTOR": "float16",
-    "BFLOAT16_VECTOR": "bfloat16",
-    "INT8_VECTOR": "int8",
-    "BINARY_VECTOR": "uint8",
-}
 
 
 def insert(
@@ -104,60 +95,14 @@ class _Write:
             first += request.num_rows
 
     def _request(self, call: str, data: dict[str, Any], count: int, options: dict[str, bool]) -> Any:
-        from pymilvus.client.prepare import Prepare
+        from pymilvus.grpc_gen import milvus_pb2
 
-        dense = [field for field in self._schema["fields"] if field["type"].name in ELEMENTS and field["name"] in data]
-        matrices = [(field, columns.as_matrix(data[field["name"]])) for field in dense]
-        packed = {field["name"]: (field, matrix) for field, matrix in matrices if matrix is not None}
-        rows: list[dict[str, Any]] = [{} for _ in range(count)]
-        for name, column in data.items():
-            if name not in packed:
-                for number, value in enumerate(columns.as_values(column)):
-                    rows[number][name] = value
-        prepare = Prepare.row_insert_param if call == "Insert" else Prepare.row_upsert_param
-        request = prepare(
-            self._collection,
-            rows,
-            self._partition,
-            [field for field in self._schema["fields"] if field["name"] not in packed],
-            self._schema.get("struct_array_fields", []),
-            enable_dynamic=self._schema["enable_dynamic_field"],
-            **options,
-        )
-        for field, matrix in packed.values():
-            _pack(field, matrix, request.fields_data.add(field_name=field["name"]))
+        kind = getattr(milvus_pb2, f"{call}Request")
+        request = kind(collection_name=self._collection, partition_name=self._partition, num_rows=count, **options)
+        encoding.add_columns(request, self._schema, data)
         if self._namespace is not None:
             request.namespace = self._namespace
         return request
-
-
-def _pack(field: dict[str, Any], matrix: Any, column: Any) -> None:
-    """Fill a column of a request with the bytes of a matrix."""
-    from pymilvus import DataType
-
-    name, kind, dim = field["name"], field["type"].name, int(field["params"]["dim"])
-    width = dim // 8 if kind == "BINARY_VECTOR" else dim
-    if matrix.shape[1:] != (width,):
-        raise ValueError(f"a vector of {name} needs {width} elements, and these have the shape {matrix.shape[1:]}")
-    if matrix.dtype.name != ELEMENTS[kind]:
-        if matrix.dtype.kind not in "biuf" and matrix.dtype.name != "bfloat16":
-            raise ValueError(f"the vectors of {name} need numbers, and these have {matrix.dtype}")
-        if "FLOAT" in kind:
-            # The server rounds 32-bit floats to the type of the field.
-            kind = "FLOAT_VECTOR"
-        elif (matrix.astype(ELEMENTS[kind]) != matrix).any():
-            raise ValueError(f"the vectors of {name} have numbers that are not {ELEMENTS[kind]}")
-    data = matrix.astype(ELEMENTS[kind], copy=False).tobytes()
-    column.type, column.vectors.dim = DataType[kind], dim
-    if kind == "FLOAT_VECTOR":
-        # In protobuf, a list of floats is the tag of its field, its length in bytes, and those bytes.
-        column.vectors.float_vector.ParseFromString(b"\x0a" + _varint(len(data)) + data)
-    else:
-        setattr(column.vectors, kind.lower(), data)
-
-
-def _varint(number: int) -> bytes:
-    return bytes([number]) if number < 0x80 else bytes([number & 0x7F | 0x80]) + _varint(number >> 7)
 
 
 def _send(handler: Any, call: str, request: Any, *, timeout: float | None, context: Any) -> list[Any]:
