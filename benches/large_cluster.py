@@ -1,16 +1,17 @@
 """Takes millions of real vectors through the life of a cluster with default settings, on SeaweedFS.
 
-    python benches/large_cluster.py --bin target/release/holdfast --data sift --rows 9000000
+    python benches/large_cluster.py --bin target/release/holdfast --data sift --rows 10000000
 
 It loads the rows, searches them, loses a query-node, makes a backup, and restores that into a new cluster. The
 cluster has three log-nodes, two query-nodes with one replica, and one process with the other node roles. Run it on an idle
-machine. Five million rows of 128 dimensions take about an hour of CPU time, and 30 GB in --scratch.
+machine. Ten million rows of 128 dimensions take two hours of CPU time, SeaweedFS included, and 40 GB in --scratch.
 """
 
 from __future__ import annotations
 
 import argparse
 import contextlib
+import dataclasses
 import os
 import re
 import shutil
@@ -19,6 +20,7 @@ import tempfile
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from typing import NamedTuple
 
 import numpy as np
 from pymilvus import MilvusClient, MilvusException
@@ -46,6 +48,15 @@ LAYOUT = (
 )
 
 
+class Searches(NamedTuple):
+    """The means of some searches."""
+
+    cpu_ms: float
+    query_node_ms: float
+    elapsed_ms: float
+    recall: float
+
+
 class Run:
     """A running cluster, its client, and the queries with their exact answers."""
 
@@ -54,9 +65,9 @@ class Run:
         self.main: Node = cluster["main-1"]
         self.client = MilvusClient(self.main.uri, timeout=PATIENCE)
 
-    def cpu_seconds(self) -> float:
-        """The CPU time of all running Holdfast processes."""
-        return sum(node.cpu_seconds() for node in self.cluster.nodes if node.running())
+    def cpu_seconds(self, nodes: list[Node] | None = None) -> float:
+        """The CPU time of these running nodes, or else of all."""
+        return sum(node.cpu_seconds() for node in nodes or self.cluster.nodes if node.running())
 
     @contextlib.contextmanager
     def timed(self, what: str) -> Iterator[None]:
@@ -71,14 +82,18 @@ class Run:
         if done.returncode:
             raise RuntimeError(done.stderr + done.stdout)
 
-    def search(self, count: int = TIMED, batch: int = 1) -> tuple[float, float]:
-        """The CPU milliseconds for each of the first queries, and their recall."""
-        queries, began = self.vectors.queries[:count], self.cpu_seconds()
-        calls = (self.client.search(NAME, queries[at : at + batch], limit=LIMIT) for at in range(0, count, batch))
+    def search(self, count: int = TIMED, batch: int = 1, **params: float) -> Searches:
+        """Searches the first queries, and returns what each has cost and found."""
+        queries, query_nodes = self.vectors.queries[:count], self.cluster.with_role("query-node")
+        began = (self.cpu_seconds(), self.cpu_seconds(query_nodes), time.monotonic())
+        parts = (queries[at : at + batch] for at in range(0, count, batch))
+        calls = (self.client.search(NAME, part, limit=LIMIT, search_params={"params": params}) for part in parts)
         keys = np.array([hits.ids for call in calls for hits in call])
-        ms = 1e3 * (self.cpu_seconds() - began) / count
+        ended = (self.cpu_seconds(), self.cpu_seconds(query_nodes), time.monotonic())
+        cpu_ms, query_node_ms, elapsed_ms = 1e3 * np.subtract(ended, began) / count
         distances = ((self.vectors.rows[keys] - queries[:, None]) ** 2).sum(axis=2)
-        return ms, float((distances <= self.last_hits[:count, None] * (1 + 1e-5) + 1e-6).mean())
+        recall = (distances <= self.last_hits[:count, None] * (1 + 1e-5) + 1e-6).mean()
+        return Searches(cpu_ms, query_node_ms, elapsed_ms, recall)
 
     def flushes(self) -> bool:
         """Whether a flush succeeds. It may not while SeaweedFS, on the same machine, is too busy to answer."""
@@ -97,23 +112,35 @@ class Run:
             return False
         return True
 
-    def report_searches(self, what: str) -> float:
-        """Prints what searches cost once their effort is set. Returns the CPU milliseconds of a single one."""
-        for query in np.tile(self.vectors.queries[TIMED:], (2, 1)):
-            self.client.search(NAME, [query], limit=LIMIT)
-        (single, recall), (batched, _) = (min(self.search(batch=size) for _ in range(3)) for size in (1, BATCH))
-        asked = {"params": {"explain": True}}
-        reports = [
-            self.client.search(NAME, [query], limit=LIMIT, search_params=asked)[0][0]["entity"]["$explain"]
-            for query in self.vectors.queries[:50]
-        ]
-        distances = np.mean([sum(segment["distances"] for segment in report) for report in reports])
+    def report_searches(self, what: str, **params: float) -> float:
+        """Prints what searches cost soon after their start, with the samples of live recall. Returns the CPU milliseconds of a single one."""
+        for query in np.tile(self.vectors.queries[TIMED:], (3, 1)):
+            self.client.search(NAME, [query], limit=LIMIT, search_params={"params": params})
+        single, batched = (min(self.search(TIMED, size, **params) for _ in range(3)) for size in (1, BATCH))
         print(
-            f"a search {what}: {single:.2f} CPU ms, {batched:.2f} in a batch; recall {recall:.3f}; "
-            f"{distances:,.0f} distances in {len(reports[0])} segments",
+            f"a search {what}: {single.cpu_ms:.2f} CPU ms, {single.query_node_ms:.2f} of them on query-nodes, and "
+            f"{single.elapsed_ms:.2f} ms for the client; {batched.cpu_ms:.2f} CPU ms in a batch; "
+            f"recall {single.recall:.3f}",
             flush=True,
         )
-        return single
+        return single.cpu_ms
+
+    def report_settled_searches(self) -> None:
+        """Prints what searches cost the query-nodes once live recall has learnt the effort, and takes few samples."""
+        for what, params in (("the default target", {}), ("a recall of 0.95", {"recall": 0.95})):
+            # The first round lets live recall learn.
+            for _ in range(2):
+                began = self.cpu_seconds(self.cluster.with_role("query-node"))
+                distances = self.mean_distances(self.vectors.queries, params)
+                seconds = self.cpu_seconds(self.cluster.with_role("query-node")) - began
+            ms = 1e3 * seconds / len(self.vectors.queries)
+            print(f"a later search for {what}: {ms:.2f} CPU ms on query-nodes, {distances:,.0f} distances", flush=True)
+
+    def mean_distances(self, queries: np.ndarray, params: dict[str, float]) -> float:
+        """Searches with `explain`, and returns how many distances a query computes."""
+        asked = {"params": params | {"explain": True}}
+        hits = (self.client.search(NAME, [query], limit=LIMIT, search_params=asked)[0][0] for query in queries)
+        return float(np.mean([sum(segment["distances"] for segment in hit["entity"]["$explain"]) for hit in hits]))
 
     def is_at_rest(self) -> bool:
         """Whether all rows have their final index, and nothing is being merged."""
@@ -131,13 +158,16 @@ def running(folder: Path, vectors: sets.Vectors, last_hits: np.ndarray) -> Itera
     cluster.s3 = store = SeaweedFS(folder)
     # These settings replace those that the tests need.
     env = store.env() | trust_one_authority(folder)
+    # The log-nodes share their disk with the bucket and the caches, which may fill most of it.
+    env |= {"HOLDFAST_LOG_NODE__FREE_PERCENT_LOW": "0", "HOLDFAST_LOG_NODE__FREE_PERCENT_MIN": "0"}
     for node in cluster.nodes:
         node.env = env
     try:
         yield Run(cluster.start(), vectors, last_hits)
     finally:
         cluster.stop()
-        shutil.rmtree(store.folder, ignore_errors=True)
+        for data in (path for path in folder.iterdir() if path.is_dir()):
+            shutil.rmtree(data, ignore_errors=True)
 
 
 def last_hits_of(vectors: sets.Vectors) -> np.ndarray:
@@ -178,7 +208,7 @@ def report_sizes(run: Run) -> None:
         )
     pages = run.cluster.s3.client().get_paginator("list_objects_v2").paginate(Bucket=BUCKET)
     stored = sum(found["Size"] for page in pages for found in page.get("Contents", []))
-    print(f"the bucket, with its history: {stored / run.vectors.rows.nbytes:.2f} x the vectors", flush=True)
+    print(f"the bucket, with its history: {stored / (4 * run.vectors.rows.size):.2f} x the vectors", flush=True)
 
 
 def lose_query_node(run: Run, usual_ms: float) -> None:
@@ -187,8 +217,8 @@ def lose_query_node(run: Run, usual_ms: float) -> None:
     with run.timed("from the loss of a query-node to full speed"):
         with run.timed("from the loss of a query-node to the first answer"):
             wait_until("a search succeeds", run.answers, PATIENCE, 0.2)
-        wait_until("searches are fast", lambda: run.search(50)[0] < 1.5 * usual_ms, PATIENCE, 1)
-    print(f"its recall: {run.search()[1]:.3f}", flush=True)
+        wait_until("searches are fast", lambda: run.search(50).cpu_ms < 1.5 * usual_ms, PATIENCE, 1)
+    print(f"its recall: {run.search().recall:.3f}", flush=True)
 
 
 def main() -> None:
@@ -207,18 +237,24 @@ def main() -> None:
         parser.error("--data: recall is measured by Euclidean distances, so use a set for L2 or COSINE")
     print(f"{vectors.name}, {len(vectors.rows):,} x {vectors.rows.shape[1]}", flush=True)
     last_hits = last_hits_of(vectors)
+    if np.array_equal(as_bytes := vectors.rows.astype(np.uint8), vectors.rows):
+        # The cluster runs on this machine, and needs the memory.
+        vectors = dataclasses.replace(vectors, rows=as_bytes)
+    del as_bytes
     with tempfile.TemporaryDirectory(prefix="holdfast-large-", dir=options.scratch) as scratch:
         backups = Path(scratch) / "backups"
         backups.mkdir()
         with running(Path(scratch) / "first", vectors, last_hits) as run:
             load(run)
             usual_ms = run.report_searches("at rest")
+            run.report_searches("for a recall of 0.95", recall=0.95)
             report_sizes(run)
             lose_query_node(run, usual_ms)
+            run.report_settled_searches()
             with run.timed("the backup"):
                 run.command("backup", "create", "all", "--to", str(backups))
         size = sum(path.stat().st_size for path in backups.rglob("*") if path.is_file())
-        print(f"the backup: {size / vectors.rows.nbytes:.2f} x the vectors", flush=True)
+        print(f"the backup: {size / (4 * vectors.rows.size):.2f} x the vectors", flush=True)
         with running(Path(scratch) / "second", vectors, last_hits) as run:
             with run.timed("from the start of a restore to the first answer"):
                 run.command("restore", "collection", NAME, "--from", str(backups / "all"))
@@ -227,7 +263,7 @@ def main() -> None:
             (counted,) = run.client.query(NAME, output_fields=["count(*)"])
             if counted["count(*)"] != len(vectors.rows):
                 raise SystemExit(f"the restore has {counted['count(*)']:,} rows")
-            print(f"its recall: {run.search()[1]:.3f}", flush=True)
+            print(f"its recall: {run.search().recall:.3f}", flush=True)
 
 
 if __name__ == "__main__":

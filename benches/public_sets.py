@@ -84,7 +84,7 @@ def words(work: Path) -> np.ndarray:
 
 
 def sift(work: Path, rows: int) -> np.ndarray:
-    """Descriptors of 128 bytes, picture by picture. A million take about two CPU minutes.
+    """Descriptors of 128 bytes, picture by picture. A million take two to four CPU minutes.
 
     The queries come from every eighth picture, which gives no rows. More rows only extend a shorter set.
     """
@@ -104,8 +104,9 @@ def sift(work: Path, rows: int) -> np.ndarray:
         _, found = detector.detectAndCompute(np.ascontiguousarray(picture), np.ones(picture.shape, np.uint8))
         return np.empty((0, 128), np.uint8) if found is None else found.astype(np.uint8)
 
-    def middle(path: Path, height: int, width: int) -> np.ndarray:
+    def middle(path: Path, height: int, width: int, scale: float = 1.0) -> np.ndarray:
         picture = np.asarray(cv2.imread(str(path), cv2.IMREAD_GRAYSCALE))
+        picture = cv2.resize(picture, None, fx=scale, fy=scale, interpolation=cv2.INTER_AREA)
         top, left = max(picture.shape[0] - height, 0) // 2, max(picture.shape[1] - width, 0) // 2
         return picture[top : top + height, left : left + width]
 
@@ -114,12 +115,12 @@ def sift(work: Path, rows: int) -> np.ndarray:
     candidates = np.concatenate([describe(middle(path, 600, 900)) for path in held_out])
     queries = np.random.default_rng(1).choice(candidates, QUERIES, replace=False)
     parts, count = [], 0
-    # A picture has other descriptors when it is mirrored or inverted.
-    for inverted, mirrored, path in itertools.product((False, True), (False, True), files):
+    # A picture has other descriptors when it is mirrored, inverted or made smaller.
+    for scale, inverted, mirrored, path in itertools.product((1.0, 0.6), (False, True), (False, True), files):
         if path in held_out:
             continue
         # OpenCV needs about 250 bytes for each pixel.
-        picture = middle(path, 2_400, 3_600)
+        picture = middle(path, 2_400, 3_600, scale)
         picture = np.fliplr(picture) if mirrored else picture
         parts.append(describe(np.invert(picture) if inverted else picture))
         count += len(parts[-1])

@@ -102,7 +102,7 @@ class SeaweedFS(S3):
         # It listens only on the loopback address, and sends no telemetry.
         flags = {"ip": "127.0.0.1", "ip.bind": "127.0.0.1", "master.telemetry": "false", "master.telemetry.url": ""}
         flags |= {"dir": self.folder, "filer": "true", "s3": "true", "s3.port": self.port}
-        flags |= {"s3.port.iceberg": 0, "s3.port.lance": 0, "volume.max": 400, "master.volumeSizeLimitMB": 64}
+        flags |= {"s3.port.iceberg": 0, "s3.port.lance": 0, "volume.max": 1000, "master.volumeSizeLimitMB": 64}
         for part in ("master", "volume", "filer"):
             flags |= {f"{part}.port": free_port(), f"{part}.port.grpc": free_port()}
         flags |= {"s3.port.grpc": free_port()}
