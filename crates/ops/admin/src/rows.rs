@@ -133,15 +133,34 @@ pub async fn delete(at: Collection<'_>, selection: &Selection) -> anyhow::Result
 /// # Errors
 /// The server refuses a call.
 pub async fn moment_now(at: Collection<'_>, selection: &Selection) -> anyhow::Result<Timestamp> {
+    // The last write may have left the recovery window.
+    let last_write = last_write(at, selection).await?;
+    let now = at.server.call(AllocTimestampRequest::default()).await?;
+    Ok(Timestamp(last_write.max(now.timestamp)).as_position())
+}
+
+/// Moves `moment` before the last write if that is not later. The clock of the proxy may be ahead of the log's,
+/// or in the same millisecond, so a write that follows [`moment_now`] can be part of that moment.
+///
+/// # Errors
+/// The server refuses a call.
+pub async fn before_last_write(
+    at: Collection<'_>,
+    selection: &Selection,
+    moment: Timestamp,
+) -> anyhow::Result<Timestamp> {
+    let last_write = last_write(at, selection).await?;
+    Ok(moment.min(Timestamp(last_write.saturating_sub(1)).as_position()))
+}
+
+/// The timestamp of the last write, which is also that of a read.
+async fn last_write(at: Collection<'_>, selection: &Selection) -> anyhow::Result<u64> {
     let query = QueryRequest {
         query_params: vec![pair("iterator", "true"), pair("limit", "1")],
         consistency_level: ConsistencyLevel::Strong.into(),
         ..selection.to_query(at)
     };
-    // A read has the timestamp of the last write, which may have left the recovery window.
-    let last_write = at.server.call(query).await?.session_ts;
-    let now = at.server.call(AllocTimestampRequest::default()).await?;
-    Ok(Timestamp(last_write.max(now.timestamp)).as_position())
+    Ok(at.server.call(query).await?.session_ts)
 }
 
 /// The best rows for a text, or for a vector in JSON. Without `fields`, a text is looked for in all fields

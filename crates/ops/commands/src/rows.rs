@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use clap::{Args, builder::NonEmptyStringValueParser};
 use holdfast_admin::{
     rows::{self, Row, Selection},
@@ -338,6 +338,9 @@ async fn drop_namespace(
     let before = rows::moment_now(at, &all).await?;
     let drop = request!(DropNamespaceRequest, at, namespace_name: namespace.to_owned());
     at.server.call(drop).await?;
+    let before = rows::before_last_write(at, &all, before).await;
+    let before =
+        before.context("the namespace is dropped, but the moment for an undo is unknown")?;
     let undo = format!(
         "holdfast restore namespace {} {} {}",
         operand(collection),
