@@ -113,7 +113,7 @@ class Run:
         return True
 
     def report_searches(self, what: str, **params: float) -> float:
-        """Prints what searches cost soon after their start, with the samples of live recall. Returns the CPU milliseconds of a single one."""
+        """Prints what searches cost while live recall learns. Returns the CPU milliseconds of a single one."""
         for query in np.tile(self.vectors.queries[TIMED:], (3, 1)):
             self.client.search(NAME, [query], limit=LIMIT, search_params={"params": params})
         single, batched = (min(self.search(TIMED, size, **params) for _ in range(3)) for size in (1, BATCH))
