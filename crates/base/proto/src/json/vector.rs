@@ -10,6 +10,8 @@ use super::{Problem, read, scalar};
 
 /// Maximum length of the text of one vector, in bytes. That is 64 for each entry of the longest sparse one.
 const TEXT_BYTES_MAX: usize = 4 << 20;
+/// How much of a text that is no vector an error quotes.
+const QUOTED_CHARS_MAX: usize = 80;
 
 /// Encodes one JSON vector as bytes of `data_type`. A list of numbers is converted; a string is
 /// decoded as base64. Does not check the dimension.
@@ -29,8 +31,9 @@ pub fn encode(data_type: VectorType, value: &str) -> Result<Vec<u8>, String> {
             let text = read::plain(value).map_err(text_of)?;
             let bytes = BASE64_STANDARD.decode(&*text);
             bytes.map_err(|error| {
+                let start: String = text.chars().take(QUOTED_CHARS_MAX).collect();
                 format!(
-                    "a vector is a list of numbers or its bytes in base64, and this text is not \
+                    "a vector is a list of numbers or its bytes in base64, and {start:?} is not \
                      base64: {error}"
                 )
             })
