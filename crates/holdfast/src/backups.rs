@@ -13,7 +13,7 @@ use std::time::Duration;
 use anyhow::Context;
 use holdfast_admin::text::backups as backup_text;
 use holdfast_backup::Progress;
-use holdfast_commands::{RemoteFlags, split_collection};
+use holdfast_commands::{ProgressLine, RemoteFlags, split_collection};
 use holdfast_proto::backup::{
     BackupName, BackupReport, BackupScope, BackupTask, Branch, EarlierState, GetHistory,
     ListBackups, ListDropped, PlanOptions, Restore, RestoreAt, RestoreDropped, RestoreNamespace,
@@ -382,11 +382,11 @@ async fn run_here(
     let store = holdfast_settings::load_store(flags.config.as_deref())?;
     let progress = Progress::new(None);
     let mut working = Box::pin(local::run(&store, task, &progress));
-    let mut line = remote::ProgressLine::default();
+    let mut line = ProgressLine::default();
     let report = loop {
         match tokio::time::timeout(SHOW_EVERY, &mut working).await {
             Ok(report) => break report,
-            Err(_) => line.show(&progress.now()),
+            Err(_) => line.show_text(&backup_text::progress(&progress.now())),
         }
     };
     line.clear();

@@ -99,6 +99,14 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: Option<catalog::CollectionsCommand>,
     },
+    /// Change the embedding model of a collection while it is searched, or add embeddings.
+    #[command(alias = "model")]
+    Models {
+        #[command(flatten)]
+        server: RemoteFlags,
+        #[command(subcommand)]
+        command: holdfast_commands::models::ModelsCommand,
+    },
     /// List, create and drop databases.
     #[command(alias = "database")]
     Databases {

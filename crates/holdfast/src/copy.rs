@@ -4,11 +4,9 @@ use std::path::PathBuf;
 
 use clap::Args;
 use holdfast_client::Address;
-use holdfast_commands::RemoteFlags;
+use holdfast_commands::{ProgressLine, RemoteFlags};
 use holdfast_copy::{OneNamespace, Options, Server};
 use holdfast_runtime::escape;
-
-use crate::backups::remote::ProgressLine;
 
 #[derive(Debug, Args)]
 pub(crate) struct CopyFlags {

@@ -8,12 +8,12 @@ use holdfast_admin::{
     export::{self, Export, Exported, Format, Progress},
     text::backups::rows_progress,
 };
-use holdfast_commands::{RemoteFlags, names, split_collection};
+use holdfast_commands::{ProgressLine, RemoteFlags, names, split_collection};
 use holdfast_meta::DEFAULT_DATABASE;
 use holdfast_types::{Timestamp, counted};
 use tonic::Status;
 
-use crate::{Host, backups::remote, cli::parse_time};
+use crate::{Host, cli::parse_time};
 
 #[derive(Debug, Args)]
 pub(crate) struct ExportFlags {
@@ -64,7 +64,7 @@ pub(crate) async fn run(
     };
     let client = server.connect().await?;
     let began = Instant::now();
-    let mut line = remote::ProgressLine::default();
+    let mut line = ProgressLine::default();
     let show = |p: Progress| line.show_text(&rows_progress(p.rows, p.rows_done, began.elapsed()));
     let done = tokio::select! {
         biased;

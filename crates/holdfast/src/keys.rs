@@ -5,12 +5,12 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use holdfast_admin::text::Table;
-use holdfast_commands::RemoteFlags;
+use holdfast_commands::{ProgressLine, RemoteFlags};
 use holdfast_proto::admin::{self as pb, method};
 use holdfast_runtime::escape::one_line;
 use serde_json::{Value, json};
 
-use crate::{backups::remote::ProgressLine, jobs::utc};
+use crate::jobs::utc;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 

@@ -6,7 +6,7 @@ use anyhow::Context;
 use clap::FromArgMatches;
 use futures::future;
 use holdfast_admin::http;
-use holdfast_commands::{access, catalog, print, region, rows};
+use holdfast_commands::{access, catalog, models, print, region, rows};
 use holdfast_members::retired::Retired;
 use holdfast_runtime::escape;
 use holdfast_settings::{Config, Kind, Sources, machine};
@@ -103,6 +103,7 @@ fn run(host: &dyn Host, cli: cli::Cli) -> anyhow::Result<()> {
         cli::Command::Collections { server, command } => {
             output(catalog::collections(&server, command))
         }
+        cli::Command::Models { server, command } => output(models::run(&server, command)),
         cli::Command::Databases { server, command } => output(catalog::databases(&server, command)),
         cli::Command::Aliases { server, command } => output(catalog::aliases(&server, command)),
         cli::Command::Users { server, command } => output(access::users(&server, command)),

@@ -356,7 +356,7 @@ impl Process<'_> {
                 coordinator: Arc::clone(&coordinator),
                 streams: Arc::clone(&nodes.streams),
                 queries: nodes.queries,
-                models: model_servers(config, &pool, &budget)?,
+                models: model_servers(config, &components.store, &pool, &budget)?,
                 clock,
                 pool,
                 budget,
@@ -415,6 +415,7 @@ impl Process<'_> {
             cluster.map(Cluster::import_workers),
             Some(space_in(Arc::clone(&region.store))),
         );
+        let executors = vec![imports, proxy.embedding_executor()];
         let shared_config = Arc::new(config.clone());
         if let Some(service) = only_coordinator {
             second_bucket.start(shutdown);
@@ -422,7 +423,8 @@ impl Process<'_> {
             verdict::start_reporting(region.clone(), Arc::clone(&shared_config), shutdown);
             service.start_budget(shutdown);
             service.restore.start_scrub(scrub.clone(), shutdown);
-            drop(shutdown.spawn(service.run_with(vec![imports.clone()], shutdown.clone())));
+            service.restore.set_embedder(Arc::new(proxy.clone()));
+            drop(shutdown.spawn(service.run_with(executors.clone(), shutdown.clone())));
         }
         match cluster {
             Some(cluster) if coordinates => {
@@ -433,7 +435,8 @@ impl Process<'_> {
                     &services,
                     elected,
                     Box::new(move |term| {
-                        let imports = Arc::clone(&imports);
+                        let executors = executors.clone();
+                        let embedder = Arc::new(region.proxy.clone());
                         metadata.maintain(&components.store, components.clock.clone(), &term);
                         second_bucket.start(&term);
                         region.start(&term);
@@ -444,10 +447,10 @@ impl Process<'_> {
                             let service = opening.await?;
                             service.start_budget(&term);
                             service.restore.start_scrub(scrub, &term);
+                            service.restore.set_embedder(embedder);
                             // The coordinator answers calls while it finishes what its predecessor
                             // left undone.
-                            let running =
-                                Arc::clone(&service).run_with(vec![imports], term.clone());
+                            let running = Arc::clone(&service).run_with(executors, term.clone());
                             drop(term.spawn(running));
                             Ok(service as Arc<dyn Coordinator>)
                         })
@@ -462,6 +465,8 @@ impl Process<'_> {
             let reporting = async move { region.report_holding(&node).await };
             drop(shutdown.spawn(shutdown.token().run_until_cancelled_owned(reporting)));
         }
+        let storing = proxy.clone().store_local_models();
+        drop(shutdown.spawn(shutdown.token().run_until_cancelled_owned(storing)));
         let fencing = region.clone().fence_owners();
         drop(shutdown.spawn(shutdown.token().run_until_cancelled_owned(fencing)));
         let admin = AdminService {
@@ -533,6 +538,7 @@ fn alone(config: &Config) -> Members {
 /// The clients of the model servers, with their keys from the environment.
 fn model_servers(
     config: &Config,
+    store: &Arc<holdfast_storage::Store>,
     pool: &Arc<CpuPool>,
     budget: &Arc<MemoryBudget>,
 ) -> anyhow::Result<Arc<ModelServers>> {
@@ -542,7 +548,14 @@ fn model_servers(
     )]
     let variable = |name: &str| std::env::var(name).ok();
     let servers = ModelServers::new(&config.models, variable);
-    let local = LocalModels::new(&config.models, variable, &config.data_dir, pool, budget);
+    let local = LocalModels::new(
+        &config.models,
+        variable,
+        &config.data_dir,
+        store,
+        pool,
+        budget,
+    );
     Ok(Arc::new(
         servers
             .map_err(anyhow::Error::msg)

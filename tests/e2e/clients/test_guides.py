@@ -46,6 +46,7 @@ def run(page, guides_server, start_server, holdfast, tmp_path, monkeypatch):
         "127.0.0.1:19530": guides_server.grpc_address,
         "/srv/imports": guides_server.env["HOLDFAST_IMPORT__LOCATION"],
         '"provider": "local"': '"provider": "tei"',
+        " --model intfloat/e5-small-v2": "",
     }
     if page.stem == "migrating":
         source = start_server()

@@ -30,17 +30,23 @@ def test_an_import_downloads_the_model_once(start_server, hub, write, name):
     assert hub.asked == []
 
 
-def test_a_restored_server_gives_the_same_vectors_or_refuses(start_server, hub, write, name, tmp_path):
+def test_a_backup_and_the_store_have_the_model(start_server, hub, write, name, tmp_path):
     first = Shell(start_server(env=hub.env))
     first("import", write("id,text\n1,cat\n2,car\n"), "--embed", "text")
+    hits = first("search", name, "kitten")
     first("backup", "create", tmp_path / "backups/all")
     write_model(hub.folder, WORDS | {"kitten": [0, 1, 0]})
+    hub.asked.clear()
     second = Shell(start_server(env=hub.env, data_dir=tmp_path / "second"))
     second("restore", "cluster", "--from", tmp_path / "backups/all")
-    assert "the vectors would differ" in second.refused("search", name, "kitten")
-    shutil.copytree(first.server.data_dir / "models", second.server.data_dir / "models", dirs_exist_ok=True)
-    second.server.restart()
-    assert second("search", name, "kitten") == first("search", name, "kitten")
+    assert second("search", name, "kitten") == hits
+
+    shutil.rmtree(first.server.data_dir / "models")
+    first.server.restart()
+    assert first("search", name, "kitten") == hits
+    first("import", write("id,text\n1,cat\n2,car\n"), "--embed", "text", "--collection", "later")
+    assert first("search", "later", "kitten") == hits
+    assert hub.asked == []
 
 
 def test_a_client_gets_only_allowed_models_and_learns_what_is_wrong(start_server, hub):

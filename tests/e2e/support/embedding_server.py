@@ -10,9 +10,9 @@ import pytest
 from pymilvus import DataType, Function, FunctionType
 
 
-def vector(text: str) -> list[float]:
-    """What the model server answers: the number of each vowel."""
-    return [float(text.count(vowel)) for vowel in "aeiou"]
+def vector(text: str, model: str | None = None) -> list[float]:
+    """What the model server answers: the number of each vowel, or for the model `digits` that of each digit."""
+    return [float(text.count(letter)) for letter in ("0123456789" if model == "digits" else "aeiou")]
 
 
 class ModelServer(BaseHTTPRequestHandler):
@@ -22,7 +22,9 @@ class ModelServer(BaseHTTPRequestHandler):
         request = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         texts = request.get("input") or request.get("inputs")
         self.server.seen.append((self.path, self.headers["Authorization"], texts))
-        vectors = [vector(text) for text in texts]
+        model = request.get("model")
+        self.server.before_answer(model, texts)
+        vectors = [vector(text, model) for text in texts]
         answer = vectors
         if self.path == "/v1/embeddings":
             answer = {"data": [{"index": i, "embedding": v} for i, v in enumerate(vectors)][::-1]}
@@ -43,6 +45,7 @@ def models():
     with ThreadingHTTPServer(("127.0.0.1", 0), ModelServer) as server:
         server.seen, server.busy = [], False
         server.refuses = lambda _texts: None
+        server.before_answer = lambda _model, _texts: None
         server.url = f"http://127.0.0.1:{server.server_port}"
         threading.Thread(target=server.serve_forever, daemon=True).start()
         yield server

@@ -1,15 +1,16 @@
-//! Embedding models that run in this process. Each is downloaded and loaded on first use, and then stays in memory.
+//! Embedding models that run in this process. Each is loaded on first use, and then stays in memory.
 
 pub(crate) mod config;
 pub(crate) mod definition;
 mod encoder;
 mod files;
 mod hub;
+mod sources;
 
 use std::{
     collections::HashMap,
     fmt,
-    path::{Path, PathBuf},
+    path::Path,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
@@ -18,7 +19,8 @@ use futures::{
     FutureExt,
     future::{BoxFuture, Shared},
 };
-use holdfast_runtime::{CpuPool, MemoryBudget, MemoryKind, Reservation};
+use holdfast_runtime::{CpuPool, MemoryBudget, Reservation};
+use holdfast_storage::{Digest, Store};
 use holdfast_types::{Code, Failure, ModelCause};
 use parking_lot::Mutex;
 
@@ -27,6 +29,7 @@ use self::{
     encoder::Encoder,
     files::Progress,
     hub::Hub,
+    sources::{Sources, unusable},
 };
 use crate::Options;
 
@@ -63,14 +66,15 @@ pub(crate) struct Loaded {
     pub(crate) name: String,
     pub(crate) hash: String,
     pub(crate) config: Config,
-    encoder: Encoder,
-    _memory: Reservation,
+    /// The weights, and their memory.
+    encoder: Arc<(Encoder, Reservation)>,
 }
 
 impl Loaded {
     /// The vector of a text. Call it on the CPU pool.
     pub(crate) fn encode(&self, text: &str, reading: Reading) -> Result<Vec<f32>, Failure> {
         self.encoder
+            .0
             .encode(text, reading)
             .map_err(|error| Failure::invalid(format!("local model {}: {error}", self.name)))
     }
@@ -86,11 +90,9 @@ struct Loading {
 /// The local models that the operator allows.
 pub struct LocalModels {
     options: Options,
-    dir: PathBuf,
-    hub: Hub,
-    pool: Arc<CpuPool>,
-    budget: Arc<MemoryBudget>,
-    models: Mutex<HashMap<String, Loading>>,
+    sources: Sources,
+    /// By name and hash. Without a hash, the files that new functions get.
+    models: Mutex<HashMap<(String, Option<String>), Loading>>,
 }
 
 impl fmt::Debug for LocalModels {
@@ -108,21 +110,25 @@ impl LocalModels {
         options: &Options,
         variable: impl Fn(&str) -> Option<String>,
         data_dir: &Path,
+        store: &Arc<Store>,
         pool: &Arc<CpuPool>,
         budget: &Arc<MemoryBudget>,
     ) -> Self {
         Self {
             options: options.clone(),
-            dir: data_dir.join(&options.dir),
-            hub: Hub::new(options, variable),
-            pool: Arc::clone(pool),
-            budget: Arc::clone(budget),
+            sources: Sources {
+                dir: data_dir.join(&options.dir),
+                store: Arc::clone(store),
+                hub: Hub::new(options, variable),
+                pool: Arc::clone(pool),
+                budget: Arc::clone(budget),
+            },
             models: Mutex::default(),
         }
     }
 
-    /// Loads the chosen model. Fails unless the operator allows it and its files match the hash in
-    /// the function's definition.
+    /// Loads the chosen model. Fails unless the operator allows it, and files with the hash in the
+    /// function's definition are found.
     pub(crate) async fn get(self: &Arc<Self>, choice: &Choice) -> Result<Arc<Loaded>, Failure> {
         let allowed = &self.options.local;
         let name = allowed.iter().find(|it| choice.name.as_ref().is_none_or(|name| name == *it)).ok_or_else(|| {
@@ -132,8 +138,8 @@ impl LocalModels {
         let loading = self
             .models
             .lock()
-            .entry(name.clone())
-            .or_insert_with(|| self.begin(name.clone()))
+            .entry((name.clone(), choice.hash.clone()))
+            .or_insert_with(|| self.begin(name.clone(), choice.hash.clone()))
             .clone();
         let patience = if choice.waits {
             self.options.wait_max
@@ -161,29 +167,38 @@ impl LocalModels {
                 .lock()
                 .retain(|_, it| !Arc::ptr_eq(&it.progress, &loading.progress));
         })?;
-        if let Some(hash) = choice.hash.as_ref().filter(|hash| **hash != model.hash) {
-            return Err(Failure::invalid(format!(
-                "local model {name}: its files on this server have the hash {}, but the function was defined with {hash:?}, so the vectors would differ; \
-                 the operator can copy the original files into models.dir and restart the server",
-                model.hash
-            )));
+        if choice.hash.is_none() {
+            // The function that is being defined will ask for the same files by their hash.
+            let key = (name.clone(), Some(model.hash.clone()));
+            self.models.lock().entry(key).or_insert(loading);
         }
         Ok(model)
     }
 
-    fn begin(self: &Arc<Self>, name: String) -> Loading {
+    /// Puts the files in a model's folder into the store, if they have this hash. Earlier releases kept them
+    /// only in the folder.
+    pub(crate) async fn store_folder(&self, name: &str, hash: &str) -> Result<(), Failure> {
+        let is_allowed = self.options.local.iter().any(|it| it == name);
+        match Digest::from_hex(hash).filter(|_| is_allowed) {
+            Some(hash) => self.sources.store_folder(name, hash).await,
+            None => Ok(()),
+        }
+    }
+
+    fn begin(self: &Arc<Self>, name: String, hash: Option<String>) -> Loading {
         let progress = Arc::new(Progress::default());
         let task = tokio::spawn({
             let models = Arc::clone(self);
             let progress = Arc::clone(&progress);
             async move {
-                let loaded = models.load(&name, &progress).await.map_err(|it| {
-                    it.within(format_args!("local model {name}"))
-                        .caused_by(ModelCause::Unavailable)
-                });
-                loaded
-                    .map(Arc::new)
-                    .inspect_err(|error| tracing::warn!(%error, "a model can't be loaded"))
+                let loaded = models
+                    .load(&name, hash.as_deref(), &progress)
+                    .await
+                    .map_err(|it| {
+                        it.within(format_args!("local model {name}"))
+                            .caused_by(ModelCause::Unavailable)
+                    });
+                loaded.inspect_err(|error| tracing::warn!(%error, "a model can't be loaded"))
             }
         });
         let result =
@@ -194,57 +209,42 @@ impl LocalModels {
         }
     }
 
-    async fn load(&self, name: &str, progress: &Progress) -> Result<Loaded, Failure> {
-        let folder = self.dir.join(name);
-        if tokio::fs::metadata(&folder).await.is_err() {
-            let downloaded = files::download(&self.hub, name, &folder, progress).await;
-            downloaded.map_err(|why| {
-                Failure::new(
-                    Code::Unavailable,
-                    format!(
-                        "it can't be downloaded ({why}); the operator can put its files into models.dir"
-                    ),
-                )
-            })?;
-        }
-        let unusable = |why: String| {
-            Failure::invalid(format!(
-                "{why}; the operator can replace or remove its folder in models.dir"
-            ))
-        };
-        let graph = tokio::fs::metadata(folder.join(files::GRAPH)).await;
-        let bytes = graph
-            .map_err(|error| unusable(format!("{}: {error}", files::GRAPH)))?
-            .len();
-        // The weights are kept twice, as read and as arranged for multiplying. While loading, the file is in memory too.
-        let mut memory = self
-            .budget
-            .try_reserve(MemoryKind::Sealed, 3 * bytes)
-            .map_err(|over| {
-                Failure::new(
-                    Code::Unavailable,
-                    format!("it does not fit into memory, raise memory_budget: {over}"),
-                )
-            })?;
-        let opening = self.pool.run(move || {
-            let files = files::read(&folder)?;
-            let encoder = Encoder::new(&files.tokenizer, files.graph);
-            Ok((
-                encoder.map_err(|error| error.to_string())?,
-                files.configs,
-                files.hash,
-            ))
+    /// The model with this hash, if it is in memory already.
+    fn loaded(&self, name: &str, hash: &str) -> Option<Arc<Loaded>> {
+        let key = (name.to_owned(), Some(hash.to_owned()));
+        let loading = self.models.lock().get(&key)?.result.clone();
+        loading.now_or_never()?.ok()
+    }
+
+    async fn load(
+        &self,
+        name: &str,
+        hash: Option<&str>,
+        progress: &Progress,
+    ) -> Result<Arc<Loaded>, Failure> {
+        let (contents, mut memory) = self.sources.find(name, hash, progress).await?;
+        let bytes = contents.hashed.len() as u64;
+        let hash = contents.hash.to_string();
+        // A new function needs the optional files, which a model from the store may have come without.
+        let shared = self.loaded(name, &hash).map(|it| Arc::clone(&it.encoder));
+        let opening = self.sources.pool.run(move || {
+            let (tokenizer, graph, configs) = contents.split()?;
+            if let Some(encoder) = shared {
+                return Ok((encoder, configs));
+            }
+            let encoder = Encoder::new(&tokenizer, graph).map_err(|error| error.to_string())?;
+            // The weights are kept twice, as read and as arranged for multiplying.
+            memory.resize(2 * bytes);
+            Ok::<_, String>((Arc::new((encoder, memory)), configs))
         });
-        let (encoder, configs, hash) = opening.await?.map_err(unusable)?;
+        let (encoder, configs) = opening.await?.map_err(unusable)?;
         let config = Config::read(name, &configs).map_err(unusable)?;
-        memory.resize(2 * bytes);
         tracing::info!(model = name, hash, "loaded a model");
-        Ok(Loaded {
+        Ok(Arc::new(Loaded {
             name: name.to_owned(),
             hash,
             config,
             encoder,
-            _memory: memory,
-        })
+        }))
     }
 }

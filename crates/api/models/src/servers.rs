@@ -24,6 +24,9 @@ pub enum Provider {
     Tei,
 }
 
+/// Stands for the dimension of a model whose output field does not exist yet.
+const ANY_DIM: usize = 0;
+
 /// A model that ranks texts.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Model {
@@ -104,6 +107,59 @@ impl ModelServers {
                 definition::complete(function, choice, &*self.local(choice).await?)
             }
             Protocol::OpenAi { .. } | Protocol::Tei { .. } => Ok(()),
+        }
+    }
+
+    /// Completes the parameters of a function whose output field does not exist yet, tries its model, and
+    /// returns the dimension of the vectors. A function that names no provider gets `usual_provider`, or else
+    /// the first that this server has and that takes its parameters.
+    ///
+    /// # Errors
+    /// As for [`Self::complete`] and [`Self::embed`]. The download of a local model is not awaited.
+    pub async fn define(
+        &self,
+        pool: &CpuPool,
+        function: &mut FunctionSchema,
+        usual_provider: Option<&str>,
+    ) -> Result<u32, Failure> {
+        let is_named = function.param("model_name").is_some();
+        let configured = match (&self.openai, &self.tei_embedding) {
+            (Some(_), _) if is_named => "openai",
+            (_, Some(_)) if !is_named => "tei",
+            _ => "local",
+        };
+        let provider = function.param("provider").or(usual_provider);
+        let provider = provider.unwrap_or(configured).trim().to_ascii_lowercase();
+        let is_set = |key: &str| ["provider", "wait"].contains(&&*key.to_ascii_lowercase());
+        function.params.retain(|(key, _)| !is_set(key));
+        if provider == "local" {
+            function
+                .params
+                .push(("wait".to_owned(), "false".to_owned()));
+        }
+        function.params.insert(0, ("provider".to_owned(), provider));
+        let asked = function.param("dim").and_then(|it| it.trim().parse().ok());
+        let dim = asked.unwrap_or(ANY_DIM);
+        self.complete(&EmbeddingModel::of(&function.params, dim)?, function)
+            .await?;
+        let model = EmbeddingModel::of(&function.params, dim)?;
+        let texts = vec!["check".to_owned()];
+        let vectors = self.embed(pool, &model, texts, Purpose::Store).await?;
+        let dim = vectors.first().map_or(0, Vec::len);
+        Ok(u32::try_from(dim).unwrap_or(u32::MAX))
+    }
+
+    /// Puts the local model of a function into the object store, if only this process's folder has it.
+    ///
+    /// # Errors
+    /// The folder can't be read, or the store fails.
+    pub async fn store_local_model(&self, function: &FunctionSchema) -> Result<(), Failure> {
+        let named = function
+            .param("model_name")
+            .zip(function.param("model_hash"));
+        match (&self.local, named) {
+            (Some(local), Some((name, hash))) => local.store_folder(name, hash).await,
+            _ => Ok(()),
         }
     }
 
@@ -206,7 +262,9 @@ impl ModelServers {
         answer_all(batches, CALLS_MAX, patience, vectors, call).await
     }
 
-    fn patience(&self) -> Patience {
+    /// How long a client's call waits out a rate limit.
+    #[must_use]
+    pub fn patience(&self) -> Patience {
         Patience {
             wait_max: self.wait_max,
             deadline: None,
@@ -285,7 +343,10 @@ async fn embed_batch(
 }
 
 fn check_dim(model: &EmbeddingModel, vectors: Vec<Vec<f32>>) -> Result<Vec<Vec<f32>>, Refusal> {
-    match vectors.iter().find(|vector| vector.len() != model.dim) {
+    match vectors
+        .iter()
+        .find(|vector| model.dim != ANY_DIM && vector.len() != model.dim)
+    {
         None => Ok(vectors),
         Some(other) => Err(Failure::invalid(format!(
             "the model answers with vectors of {} dimensions, but the output field has {}",

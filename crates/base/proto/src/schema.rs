@@ -188,12 +188,12 @@ fn one_at_most<'a>(
     }
 }
 
-/// The schema as clients see it: without the dynamic field and the stored key.
+/// The schema as clients see it: without the dynamic field, the stored key and the shadow fields.
 #[must_use]
 pub fn to_wire(schema: &CollectionSchema, name: &str) -> wire::CollectionSchema {
-    if schema.has_namespaces() {
+    if schema.visible_fields().count() < schema.fields.len() {
         return wire::CollectionSchema {
-            enable_namespace: true,
+            enable_namespace: schema.has_namespaces(),
             ..to_wire(&schema.for_clients(), name)
         };
     }

@@ -23,11 +23,7 @@ impl FunctionSchema {
         if self.kind != FunctionKind::TextEmbedding {
             return None;
         }
-        let param = |wanted: &str| {
-            let mut params = self.params.iter();
-            let (_, value) = params.find(|(key, _)| key.eq_ignore_ascii_case(wanted))?;
-            Some(value).filter(|value| !value.is_empty())
-        };
+        let param = |key: &str| self.param(key).filter(|value| !value.is_empty());
         let provider = param("provider").map(|it| it.trim().to_ascii_lowercase());
         let mut parts = vec![format!("provider {}", provider.unwrap_or_default())];
         for key in DECIDING_PARAMS {
@@ -47,9 +43,21 @@ impl CollectionSchema {
         if let Some(function) = self.function_of(field) {
             return function.model();
         }
-        let mut params = self.field_by_id(field)?.type_params.iter();
-        let (_, model) = params.find(|(key, _)| key == EMBEDDED_BY)?;
-        Some(model.clone())
+        let model = self.field_by_id(field)?.type_param(EMBEDDED_BY);
+        model.map(str::to_owned)
+    }
+
+    /// The TextEmbedding function that fills this field, if it is the output of one.
+    #[must_use]
+    pub fn embedding_of(&self, output: FieldId) -> Option<&FunctionSchema> {
+        self.functions_of(FunctionKind::TextEmbedding)
+            .find(|f| f.output == output)
+    }
+
+    /// The hashes of the local models that the functions run, as their definitions spell them.
+    pub fn model_hashes(&self) -> impl Iterator<Item = &str> {
+        self.functions_of(FunctionKind::TextEmbedding)
+            .filter_map(|f| f.param("model_hash"))
     }
 
     /// Whether the vectors of `field` come from another model than those of `other_field` in `other`.

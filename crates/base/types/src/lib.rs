@@ -13,6 +13,7 @@
 //! | [`query_vector`]    | the vector that a search looks for                           |
 //! | [`schema`]          | collections and their fields                                 |
 //! | [`embedding`]       | which model the vectors of a field come from                 |
+//! | [`shadow`]          | the hidden fields by which a collection changes its model    |
 //! | [`namespace`]       | the tenants of a collection, and their stored keys           |
 //! | [`sector`]          | the tree into which merges divide a large shard              |
 //! | [`columns`]         | how a field is laid out as an Arrow column                   |
@@ -45,6 +46,7 @@ pub mod query_vector;
 pub mod resource_group;
 pub mod schema;
 pub mod sector;
+pub mod shadow;
 pub mod shell;
 pub mod time;
 pub mod timestamptz;

@@ -196,15 +196,20 @@ impl CollectionSchema {
         self.fields.iter().any(FieldSchema::is_stored_key)
     }
 
-    /// The collection's fields, without the hidden field that has the stored keys.
+    /// The collection's fields, without the stored key and the shadow fields.
     pub fn visible_fields(&self) -> impl Iterator<Item = &FieldSchema> + Clone {
-        self.fields.iter().filter(|field| !field.is_stored_key())
+        let fields = self.fields.iter();
+        fields.filter(|field| !field.is_stored_key() && !field.is_shadow())
     }
 
-    /// The schema as a single namespace has it: the client's key is the primary key.
+    /// The schema without the stored key and the shadow fields. The client's key is the primary key.
     #[must_use]
     pub fn for_clients(&self) -> Self {
         let mut schema = self.clone();
+        for shadow in self.fields.iter().filter(|field| field.is_shadow()) {
+            schema.fields.retain(|field| field.id != shadow.id);
+            schema.functions.retain(|it| it.output != shadow.id);
+        }
         if self.has_namespaces() {
             let key = self.client_primary().id;
             schema.fields.retain(|field| !field.is_stored_key());
@@ -220,10 +225,10 @@ impl CollectionSchema {
     #[must_use]
     pub fn for_files(&self) -> Self {
         let mut schema = self.for_clients();
-        if let Some(at) = self.fields.iter().position(FieldSchema::is_stored_key) {
-            schema
-                .fields
-                .insert(at, FieldSchema::namespace_column(self.fields[at].id));
+        let mut shown = self.fields.iter().filter(|field| !field.is_shadow());
+        if let Some(at) = shown.position(FieldSchema::is_stored_key) {
+            let column = FieldSchema::namespace_column(self.primary().id);
+            schema.fields.insert(at, column);
         }
         schema
     }

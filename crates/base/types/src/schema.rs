@@ -118,10 +118,24 @@ impl FieldSchema {
     #[must_use]
     pub fn length_limit(&self) -> Option<u32> {
         let stored = self.max_length.filter(|_| self.data_type != DataType::Text);
-        let param = self.type_params.iter().find(|(key, _)| key == "max_length");
+        let param = self.type_param("max_length");
         stored
-            .min(param.and_then(|(_, value)| value.parse().ok()))
+            .min(param.and_then(|value| value.parse().ok()))
             .or(self.max_length)
+    }
+
+    /// The value of a type parameter.
+    #[must_use]
+    pub fn type_param(&self, key: &str) -> Option<&str> {
+        let found = self.type_params.iter().find(|(name, _)| name == key);
+        found.map(|(_, value)| value.as_str())
+    }
+
+    /// Sets a type parameter, or removes it.
+    pub fn set_type_param(&mut self, key: &str, value: Option<String>) {
+        self.type_params.retain(|(name, _)| name != key);
+        self.type_params
+            .extend(value.map(|value| (key.to_owned(), value)));
     }
 
     /// A field that holds one element of this array, for code that treats elements like rows.
@@ -265,6 +279,16 @@ pub struct FunctionSchema {
     pub params: Vec<(String, String)>,
 }
 
+impl FunctionSchema {
+    /// The value of a parameter, whose name may be in any case.
+    #[must_use]
+    pub fn param(&self, key: &str) -> Option<&str> {
+        let mut params = self.params.iter();
+        let found = params.find(|(name, _)| name.eq_ignore_ascii_case(key));
+        found.map(|(_, value)| value.as_str())
+    }
+}
+
 /// The schema of a collection.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CollectionSchema {
@@ -328,10 +352,12 @@ impl CollectionSchema {
     }
 
     /// The count that the limit on fields applies to: the structs, plus all fields except the
-    /// hidden ones.
+    /// dynamic field and the stored key.
     #[must_use]
     pub fn declared_count(&self) -> usize {
-        self.visible_fields().filter(|f| !f.is_dynamic).count() + self.structs.len()
+        let fields = self.fields.iter();
+        let declared = fields.filter(|f| !f.is_dynamic && !f.is_stored_key());
+        declared.count() + self.structs.len()
     }
 
     /// The primary key.

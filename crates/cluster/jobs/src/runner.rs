@@ -17,6 +17,7 @@ use tokio::{sync::Notify, task::JoinSet};
 use crate::{
     claim::{Claim, PAUSE_MIN},
     slot::{Slot, SlotState},
+    stranded::homes,
 };
 
 /// Maximum number of jobs of one kind that hold a slot. Also the maximum number of started jobs of
@@ -24,7 +25,7 @@ use crate::{
 const RUNNING_MAX: usize = 4;
 /// Maximum finished jobs of one kind that are listed.
 const ENDED_MAX: usize = 1_000;
-/// How often to look for jobs that can be purged.
+/// How often to look for jobs that can be purged, and for missing ones.
 const LOOK_PERIOD: Duration = Duration::from_secs(60);
 
 /// Does the work of some kinds of job.
@@ -43,6 +44,10 @@ pub trait Executor: Send + Sync {
     fn keep(&self) -> Duration {
         Duration::from_secs(24 * 3_600)
     }
+
+    /// Adds the jobs that the catalog asks for and that have no record, as after a failover or a restore.
+    /// It is called periodically, and whenever the primary site changes.
+    async fn add_missing_jobs(&self) {}
 
     /// Does the job's work, or what remains after earlier attempts. Returns the job's report, if
     /// any.
@@ -121,7 +126,7 @@ impl Runner {
         let (ended, unfinished): (Vec<_>, Vec<_>) = all.into_iter().partition(Job::has_ended);
         self.forget_old(&ended).await?;
         let mut jobs: BTreeMap<_, _> = unfinished.into_iter().map(|job| (job.id, job)).collect();
-        let mut look_again = std::pin::pin!(tokio::time::sleep(LOOK_PERIOD));
+        let mut look_again = std::pin::pin!(self.look_for_missing_jobs());
         loop {
             jobs.retain(|_, job| !job.has_ended());
             // A free slot goes to the oldest job of the database that holds the fewest slots.
@@ -149,12 +154,30 @@ impl Runner {
         }
     }
 
+    /// Has the executors add their missing jobs, and ends when it is time to do that again.
+    fn look_for_missing_jobs(&self) -> impl Future<Output = ()> + use<> {
+        let catalog = Arc::clone(&self.catalog);
+        let executors = self.executors.clone();
+        let looking = async move {
+            let seen = homes(catalog.snapshot().topology().map(Arc::as_ref));
+            for executor in &executors {
+                executor.add_missing_jobs().await;
+            }
+            let changed = catalog.wait_for_topology(|now| homes(now) != seen).await;
+            if changed.is_err() {
+                std::future::pending::<()>().await;
+            }
+        };
+        async { drop(tokio::time::timeout(LOOK_PERIOD, looking).await) }
+    }
+
     /// Returns the executor for a job. `None` if there is none, or if another site is the primary
     /// of the job's collection.
     fn executor(&self, job: &Job) -> Option<Arc<dyn Executor>> {
         let collection = match &job.work {
             Work::Import(import) => Some(import.collection),
             Work::Compaction(compaction) => Some(compaction.collection),
+            Work::Embedding(embedding) => Some(embedding.collection),
             Work::Backup(..) | Work::Transition(_) | Work::Encryption(_) => None,
         };
         if collection.is_some_and(|id| !self.catalog.snapshot().maintains_id(id)) {

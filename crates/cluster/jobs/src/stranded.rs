@@ -65,7 +65,7 @@ async fn follow(
 }
 
 /// For each replication group, whether this site is its primary.
-fn homes(topology: Option<&Topology>) -> Vec<bool> {
+pub(crate) fn homes(topology: Option<&Topology>) -> Vec<bool> {
     let of = |it: &Topology| it.groups.iter().map(|group| it.is_home(group)).collect();
     topology.map(of).unwrap_or_default()
 }
@@ -76,6 +76,7 @@ fn is_stranded(topology: &Topology, job: &Job) -> bool {
         Work::Import(_) => false,
         Work::Encryption(database) => !topology.is_home(topology.group_of_database(database)),
         Work::Compaction(it) => !topology.is_home(topology.group_of_id(it.collection.0)),
+        Work::Embedding(it) => !topology.is_home(topology.group_of_id(it.collection.0)),
         Work::Backup(..) | Work::Transition(_) => !homes(Some(topology)).contains(&true),
     }
 }

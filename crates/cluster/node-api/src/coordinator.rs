@@ -5,7 +5,10 @@ pub use holdfast_proto::internal::node::{
     Done, Pair, change_groups_request::Change as GroupChange, change_known_request::Change,
     merge_plan::State as MergeState,
 };
-use holdfast_types::{CollectionSchema, FieldSchema, FunctionSchema, StructSchema};
+use holdfast_types::{
+    CollectionId, CollectionSchema, FieldId, FieldSchema, FunctionSchema, StructSchema, Timestamp,
+    shadow::Backfill,
+};
 
 include!(concat!(env!("OUT_DIR"), "/coordinator.rs"));
 
@@ -68,6 +71,44 @@ pub enum FunctionChange {
     Replace(FunctionSchema),
     /// Drops the function with this name. Its field stays, with its values.
     Detach(String),
+    /// Changes the shadow of a field.
+    Shadow(ShadowChange),
+}
+
+/// A step in the life of a [shadow field](holdfast_types::shadow).
+#[derive(Clone, Debug, PartialEq)]
+pub struct ShadowChange {
+    /// The change is refused if another collection has the name by now.
+    pub collection: CollectionId,
+    /// The name of the field that searches use, or will use after the switch.
+    pub field: String,
+    /// What happens to its shadow.
+    pub step: ShadowStep,
+}
+
+/// What happens to a shadow field.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ShadowStep {
+    /// Adds it, with its function and an index like that of the field that searches use.
+    Add {
+        /// The dimension of the new model.
+        dim: u32,
+        /// The function, which is validated. The coordinator assigns its id, name and output.
+        function: FunctionSchema,
+        /// The work that it then waits for.
+        backfill: Option<Backfill>,
+    },
+    /// Sets or removes the work that it waits for.
+    SetBackfill(Option<Backfill>),
+    /// Records that every row has its vector, and switches to it if that was asked for.
+    EndBackfill {
+        /// The field that was filled. Nothing happens if that is not the shadow any more.
+        shadow: FieldId,
+        /// A timestamp from which no vector is missing.
+        filled_at: Timestamp,
+    },
+    /// Drops it with its function and index.
+    Drop,
 }
 
 /// Whether a collection or partition is loaded for searching.

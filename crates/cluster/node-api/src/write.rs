@@ -1,6 +1,9 @@
 //! What a proxy sends to the owner of a channel to change rows.
 
-use holdfast_types::{CollectionId, DatabaseId, ShardId, Timestamp};
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use holdfast_types::{CollectionId, CollectionSchema, DatabaseId, Failure, ShardId, Timestamp};
 /// The components of a write. The channel's owner logs the encoded rows unchanged.
 pub use holdfast_wal::record::{EncodedRows, Receipt, WritePart, rows_bytes};
 
@@ -20,6 +23,20 @@ pub struct WriteRequest {
     pub request: Option<(u64, u64)>,
     /// One entry per changed shard and partition.
     pub parts: Vec<WritePart>,
+}
+
+/// Calls the embedding models of a collection for a writer that is no proxy.
+#[async_trait]
+pub trait Embedder: Send + Sync {
+    /// Gives each row of `parts` the vectors that it lacks although it has their texts.
+    ///
+    /// # Errors
+    /// Those of the models.
+    async fn add_missing_vectors(
+        &self,
+        schema: &Arc<CollectionSchema>,
+        parts: Vec<WritePart>,
+    ) -> Result<Vec<WritePart>, Failure>;
 }
 
 /// Acknowledges that a write is durable and visible.

@@ -1,15 +1,11 @@
 //! Sends a task to a server, shows its progress, and waits for it to finish.
 
-use std::{
-    error::Error,
-    io::{IsTerminal, Write},
-    time::Duration,
-};
+use std::{error::Error, time::Duration};
 
 use anyhow::bail;
 use holdfast_admin::text::backups as backup_text;
 use holdfast_client::Client;
-use holdfast_commands::RemoteFlags;
+use holdfast_commands::{ProgressLine, RemoteFlags};
 use holdfast_proto::{
     admin::{JobId, method},
     backup::{self, BackupJob, BackupOutcome, BackupReport, BackupTask, Problem},
@@ -43,7 +39,7 @@ pub(crate) async fn run(
         let id = job.id;
         let progress = job.progress();
         match job.outcome {
-            None => line.show(&progress),
+            None => line.show_text(&backup_text::progress(&progress)),
             Some(outcome) => {
                 line.clear();
                 return match outcome {
@@ -60,8 +56,7 @@ pub(crate) async fn run(
         job = match ask(&client, id, is_cancelled).await {
             // A coordinator of an earlier release loses its tasks when it stops.
             Err(lost) if is_unknown(&lost) && !is_cancelled && can_repeat(&task) => {
-                line.clear();
-                line.write("another coordinator has taken over, and goes on with the task\n");
+                line.say("another coordinator has taken over, and goes on with the task");
                 start().await?
             }
             answer => answer.map_err(|lost| {
@@ -125,36 +120,4 @@ async fn ask(client: &Client, id: u64, cancel: bool) -> Result<BackupJob, Status
             "it does not answer any more: the job goes on when it is back, and `holdfast jobs show {id}` has the outcome"
         )))
     })
-}
-
-/// A line on standard error that is updated in place, if that is a terminal.
-#[derive(Default)]
-pub(crate) struct ProgressLine {
-    width: usize,
-}
-
-impl ProgressLine {
-    pub(super) fn show(&mut self, progress: &BackupProgress) {
-        self.show_text(&backup_text::progress(progress));
-    }
-
-    pub(crate) fn show_text(&mut self, text: &str) {
-        if std::io::stderr().is_terminal() {
-            let width = text.chars().count();
-            self.write(&format!("\r{text:<0$}", self.width));
-            self.width = width;
-        }
-    }
-
-    pub(crate) fn clear(&mut self) {
-        if self.width > 0 {
-            self.write(&format!("\r{}\r", " ".repeat(self.width)));
-        }
-    }
-
-    /// Writes `text` to the progress line. Errors are ignored, so that they can't fail the task.
-    fn write(&self, text: &str) {
-        let mut out = std::io::stderr();
-        drop(out.write_all(text.as_bytes()).and_then(|()| out.flush()));
-    }
 }

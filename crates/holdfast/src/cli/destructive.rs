@@ -10,6 +10,7 @@ const HARMLESS: &str = "\
         standalone, server, completions, man-pages, certs dev, config show, config check, health, status, \
         import, search, query, namespaces, export, copy, changes, history, branch, \
         collections list, collections describe, databases list, databases create, aliases list, aliases create, \
+        models status, models change, models compare, models switch, \
         users list, users create, users grant, users revoke, roles list, roles create, roles grant, roles revoke, \
         api-keys list, api-keys create, jobs list, jobs show, jobs cancel, upgrade status, \
         backup create, backup list, backup show, backup verify, \

@@ -11,7 +11,7 @@ const GROUPS: [(&str, &str); 6] = [
     ),
     (
         "Organise data",
-        "collections namespaces databases aliases drop",
+        "collections namespaces models databases aliases drop",
     ),
     ("Control access", "users roles api-keys"),
     (

@@ -58,6 +58,7 @@ fn info(job: &Job) -> pb::JobInfo {
                 counted(import.rows_total(), "row")
             )
         }
+        (_, Work::Embedding(it)) => format!("embedded {}", counted(it.rows, "row")),
         (JobState::Running, Work::Backup(_, progress)) => progress.phase.clone(),
         (JobState::Running, Work::Compaction(_)) => "merging".to_owned(),
         (JobState::Running, Work::Transition(it)) => {

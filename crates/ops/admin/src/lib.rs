@@ -4,7 +4,7 @@
 //! | module           | responsibility                                                 |
 //! |------------------|----------------------------------------------------------------|
 //! | `api`            | [`Api`]: admits, records and answers the declared calls        |
-//! | `tasks`, `jobs`, `schedules`, `api_keys`, `keys` | the calls of these names       |
+//! | `tasks`, `jobs`, `schedules`, `api_keys`, `keys`, `models` | the calls of these names |
 //! | `client`         | [`ClusterClient`]: connections to etcd and to the processes    |
 //! | [`status`]       | the nodes, their work, and current problems                    |
 //! | [`check`]        | the tier of resilience, and what the higher ones lack          |
@@ -39,6 +39,7 @@ pub mod export;
 pub mod http;
 mod jobs;
 mod keys;
+mod models;
 pub mod nodes;
 mod process_status;
 pub mod report;

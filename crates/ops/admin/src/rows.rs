@@ -175,7 +175,6 @@ pub async fn search(
     selection: &Selection,
 ) -> anyhow::Result<Vec<Hit>> {
     let schema = schema(at, selection).await?;
-    let output = Output::new(&schema, &selection.fields);
     // NumPy prints lists that are not JSON, and clients put one vector into a list of queries.
     let numbers = query
         .trim()
@@ -190,21 +189,72 @@ pub async fn search(
     let query = respelled.as_deref().unwrap_or(query);
     let is_vector =
         query.trim_start().starts_with(['[', '{']) && serde_json::from_str::<Value>(query).is_ok();
+    let mut queries = Vec::new();
+    for field in searched(&schema, fields, is_vector.then_some(query))? {
+        queries.push(match field.data_type.vector().filter(|_| is_vector) {
+            Some(kind) => FieldQuery {
+                field: &field.name,
+                data_type: &field.data_type,
+                value: vector::encode(kind, query.trim()).map_err(anyhow::Error::msg)?,
+            },
+            None => FieldQuery::of_text(&field.name, query),
+        });
+    }
+    search_fields(at, &schema, queries, selection).await
+}
+
+/// The best rows for a text in one vector field, which may be a shadow field.
+///
+/// # Errors
+/// The server refuses a call.
+pub async fn search_by_text(
+    at: Collection<'_>,
+    text: &str,
+    field: &str,
+    selection: &Selection,
+) -> anyhow::Result<Vec<Hit>> {
+    let schema = schema(at, selection).await?;
+    let queries = vec![FieldQuery::of_text(field, text)];
+    search_fields(at, &schema, queries, selection).await
+}
+
+/// What is searched for in one field.
+struct FieldQuery<'q> {
+    field: &'q str,
+    data_type: &'q DataType,
+    value: Vec<u8>,
+}
+
+impl<'q> FieldQuery<'q> {
+    fn of_text(field: &'q str, text: &str) -> Self {
+        Self {
+            field,
+            data_type: &DataType::VarChar,
+            value: text.as_bytes().to_vec(),
+        }
+    }
+}
+
+/// Searches each field, and fuses the rankings if there are several.
+async fn search_fields(
+    at: Collection<'_>,
+    schema: &CollectionSchema,
+    queries: Vec<FieldQuery<'_>>,
+    selection: &Selection,
+) -> anyhow::Result<Vec<Hit>> {
+    let output = Output::new(schema, &selection.fields);
     let mut searches = Vec::new();
-    let fields = searched(&schema, fields, is_vector.then_some(query))?;
-    let topk = if fields.len() > 1 {
+    let topk = if queries.len() > 1 {
         selection.limit.max(FUSED_HITS_MIN)
     } else {
         selection.limit
     };
-    for field in fields {
-        let (data_type, value) = match field.data_type.vector().filter(|_| is_vector) {
-            Some(kind) => (
-                &field.data_type,
-                vector::encode(kind, query.trim()).map_err(anyhow::Error::msg)?,
-            ),
-            None => (&DataType::VarChar, query.as_bytes().to_vec()),
-        };
+    for FieldQuery {
+        field,
+        data_type,
+        value,
+    } in queries
+    {
         let placeholders = vec![PlaceholderValue {
             tag: "$0".to_owned(),
             r#type: data_type.wire_number(),
@@ -217,7 +267,7 @@ pub async fn search(
             dsl_type: DslType::BoolExprV1.into(),
             nq: 1,
             search_input: Some(SearchInput::PlaceholderGroup(PlaceholderGroup { placeholders }.encode_to_vec().into())),
-            search_params: vec![pair("anns_field", &field.name), pair("topk", topk.to_string())],
+            search_params: vec![pair("anns_field", field), pair("topk", topk.to_string())],
             consistency_level: ConsistencyLevel::Strong.into(),
         ));
     }

@@ -5,9 +5,11 @@
 //! | `connection` | the flags that select a server                  |
 //! | `confirm`    | asks before a command destroys something        |
 //! | `answer`     | output as text or JSON                          |
+//! | `progress`   | a line of progress on a terminal                |
 //! | [`names`]    | suggests the nearest name for an unknown one    |
 //! | [`rows`]     | searches, queries, deletes and drops            |
 //! | [`catalog`]  | collections, databases and aliases              |
+//! | [`models`]   | the embedding models of a collection            |
 //! | [`access`]   | users, access roles and API keys                |
 //! | [`region`]   | shows the sites, and changes their roles        |
 
@@ -21,10 +23,13 @@ mod answer;
 pub mod catalog;
 mod confirm;
 mod connection;
+pub mod models;
 pub mod names;
+mod progress;
 pub mod region;
 pub mod rows;
 
 pub use answer::{Answer, cell, print};
 pub use confirm::ConfirmFlags;
 pub use connection::{CONNECTION, DEFAULT_SERVER, LoginFlags, RemoteFlags, split_collection};
+pub use progress::ProgressLine;

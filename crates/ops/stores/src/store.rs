@@ -26,7 +26,7 @@ pub use claim::ClaimState;
 mod claim;
 
 /// The folders of a store whose objects no lifecycle rule may expire.
-const FOLDERS: [&str; 11] = [
+const FOLDERS: [&str; 12] = [
     "data/",
     "idx/",
     "del/",
@@ -36,6 +36,7 @@ const FOLDERS: [&str; 11] = [
     "history/",
     "salvage/",
     "own-backups/",
+    "models/",
     "cluster",
     "store-",
 ];

@@ -180,6 +180,8 @@ impl Location {
         let keyrings = keyrings_of(&objects, store)?;
         let mut needed: Vec<Content> = manifests.iter().map(|(content, _)| *content).collect();
         needed.extend(objects.keys().filter(|_| self.kept_in.is_none()));
+        let mut models = self.needed_models(state, store).await?;
+        needed.extend(&models);
         let present = if backup.is_full {
             Contents::default()
         } else {
@@ -190,6 +192,8 @@ impl Location {
         };
         let writer = &ObjectWriter::new(self, state.ts);
         self.copy_objects(objects, store, &present, writer, progress)
+            .await?;
+        self.copy_models(&mut models, (store, &present), writer, progress)
             .await?;
         manifests.retain(|(content, _)| !present.has(*content));
         let writes = manifests.into_iter().map(|(content, bytes)| async move {
@@ -214,6 +218,7 @@ impl Location {
             left_out: backup.left_out.clone(),
             keyrings,
             last_records: backup.last_records.clone(),
+            models,
         };
         progress.enter("completing");
         self.publish(backup, &made).await?;

@@ -235,6 +235,9 @@ _ => failure })?;
         backup: &Backup,
         needed: &mut Needed,
     ) -> Result<(), Failure> {
+        needed
+            .objects
+            .extend(backup.models.iter().map(|it| it.blake3));
         let mut unread = Vec::new();
         for (content, shard) in backup.manifests() {
             // Backups share manifests, and each round marks all backups. Without this check, a

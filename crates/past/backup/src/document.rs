@@ -55,6 +55,8 @@ pub struct Backup {
     /// The last record of each channel's log that the backup is known to have, in order of
     /// channels. Empty if not recorded.
     pub last_records: Vec<Lsn>,
+    /// The local embedding models that the collections run. One that the server's store lacked has the size 0.
+    pub models: Vec<Content>,
 }
 
 /// The users, roles, privilege groups and API keys in a backup.
@@ -178,6 +180,7 @@ impl Backup {
             left_out,
             keyrings,
             last_records,
+            models,
         } = self;
         let message = wire::Backup {
             name: name.clone(),
@@ -196,6 +199,7 @@ impl Backup {
             keyrings: keyrings.iter().map(|it| it.0.clone().into()).collect(),
             left_out: left_out.clone(),
             last_records: last_records.iter().map(|lsn| lsn.0).collect(),
+            models: models.iter().copied().map(content_to_wire).collect(),
         };
         let version = if !keyrings.is_empty() {
             ENCRYPTED_VERSION
@@ -228,6 +232,7 @@ impl Backup {
             left_out,
             keyrings,
             last_records,
+            models,
         } = wire::Backup::decode(payload).map_err(|e| e.to_string())?;
         let databases = databases.iter().map(|d| database_from_bytes(d));
         let collections = collections.into_iter().map(collection_from_wire);
@@ -251,6 +256,7 @@ impl Backup {
             next_id,
             left_out,
             last_records: last_records.into_iter().map(Lsn).collect(),
+            models: (models.into_iter().map(content_from_wire)).collect::<Result<_, _>>()?,
         };
         backup.check()?;
         Ok(backup)
@@ -321,10 +327,7 @@ fn collection_to_wire(collection: &BackedUpCollection) -> wire::Collection {
         objects,
     } = collection;
     let shard = |manifest: &Option<Content>| wire::Shard {
-        manifest: manifest.map(|Content { size, blake3 }| wire::Object {
-            size,
-            blake3: blake3.0.to_vec().into(),
-        }),
+        manifest: manifest.map(content_to_wire),
     };
     wire::Collection {
         definition: collection_to_bytes(meta),
@@ -351,6 +354,13 @@ fn collection_from_wire(message: wire::Collection) -> Result<BackedUpCollection,
         bytes,
         objects,
     })
+}
+
+fn content_to_wire(Content { size, blake3 }: Content) -> wire::Object {
+    wire::Object {
+        size,
+        blake3: blake3.0.to_vec().into(),
+    }
 }
 
 fn content_from_wire(wire::Object { size, blake3 }: wire::Object) -> Result<Content, String> {

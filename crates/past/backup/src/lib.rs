@@ -16,6 +16,7 @@
 //! | `renewal`      | further copies of objects, for a write-once bucket                  |
 //! | `encryption` | the keys of a backup, and copies of segments under another key |
 //! | [`verify`]     | reads a whole backup and finds damage                               |
+//! | `models`       | the local embedding models in a backup                              |
 //! | `repair`       | backups as a source of repairs, and what own backups need           |
 //! | `reports`      | what `list`, `show` and `verify` say, with or without a server      |
 //! | [`delete`]     | deletes a backup, and the objects that no other one needs           |
@@ -44,7 +45,8 @@ mod encryption;
 mod holds;
 mod layout;
 pub mod location;
-pub mod own;
+pub mod models;
+mod own;
 pub mod plan;
 mod planner;
 pub mod progress;

@@ -121,6 +121,12 @@ impl Planner<'_> {
             let missing = format!("collection {name}: {problem}");
             plan.recovery.missing.push(missing);
         }
+        for model in backup.models_of(meta).filter(|it| !self.contents.has(*it)) {
+            plan.recovery.missing.push(format!(
+                "collection {name}: its local model {} is missing, so it takes no texts until a node has that model's files",
+                model.blake3
+            ));
+        }
         if let Some(Flaw::Lost(problem)) = flaw {
             let failure = Failure::new(Code::Corrupt, problem).within(of);
             plan.left_out.insert(meta.id, failure);

@@ -124,6 +124,9 @@ impl Location {
             .part(backup, collection, None, target.manifests.store())
             .await
             .map_err(|failure| restoring(&collection.meta, failure))?;
+        self.restore_models(backup, &collection.meta, target.manifests.store(), progress)
+            .await
+            .map_err(|failure| restoring(&collection.meta, failure))?;
         self.restore_part(&part, target, placement, progress).await
     }
 

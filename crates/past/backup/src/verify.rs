@@ -52,6 +52,18 @@ impl Location {
                 backup.database_of(collection),
                 collection.meta.name
             );
+            for content in backup.models_of(&collection.meta) {
+                let by = format!("{of}: its local model");
+                if content.size == 0 {
+                    damage.push(format!(
+                        "{by} {} was not in the server's store",
+                        content.blake3
+                    ));
+                } else {
+                    let place = self.object(content.blake3);
+                    objects.entry(place).or_insert(Used { content, by });
+                }
+            }
             let manifests = self.manifests(collection).await.into_iter();
             for (manifest, named) in manifests.zip(&collection.manifests) {
                 match manifest {

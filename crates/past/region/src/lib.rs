@@ -21,6 +21,7 @@
 //! | `holding`  | a switchover waits for the calls that have begun        |
 //! | `terms`    | which site is the primary: terms, leases, pairing       |
 //! | `keys`     | which root keys the other sites need and have           |
+//! | `models`   | copies the local embedding models that this site lacks  |
 //! | `partner`  | which standby site the primary last waited for          |
 //! | `fence`    | what a process may change and acknowledge               |
 //! | `witness`  | the value at a third site that breaks a tie             |
@@ -49,6 +50,7 @@ mod homes;
 mod imports;
 mod incomplete;
 mod keys;
+mod models;
 mod partner;
 mod past;
 mod plan;

@@ -115,6 +115,17 @@ impl GroupPlan {
         self.listed = time(report.listed_ms);
         self.verified = time(report.verified_ms);
     }
+
+    /// Names the collections whose local model has not arrived. Their rows are there.
+    fn add_lacking_models(&mut self, lacking: &[(i64, holdfast_storage::Digest)]) {
+        for SiteCollection { id, name } in &self.collections {
+            if let Some((_, hash)) = lacking.iter().find(|(collection, _)| collection == id) {
+                self.missing.push(format!(
+                    "collection {name}: its local model {hash} has not arrived, so it would take no texts"
+                ));
+            }
+        }
+    }
 }
 
 impl Region {
@@ -130,6 +141,20 @@ impl Region {
             match &files {
                 Ok(report) => plan.add_files(report),
                 Err(failure) => plan.unchecked.push(format!("the files: {failure}")),
+            }
+        }
+        for group in topology.groups.iter().filter(|it| !topology.is_home(it)) {
+            let lacking = within(
+                ANSWER_MAX,
+                "the store",
+                self.lacking_models(topology, group),
+            );
+            let (lacking, Some(plan)) = (lacking.await, plans.get_mut(&group.name)) else {
+                continue;
+            };
+            match lacking {
+                Ok(lacking) => plan.add_lacking_models(&lacking),
+                Err(failure) => plan.unchecked.push(format!("the local models: {failure}")),
             }
         }
         plans

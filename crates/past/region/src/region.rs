@@ -79,6 +79,9 @@ impl Region {
         let region = elected.clone();
         let tidying = async move { region.tidy_manifests().await };
         drop(term.spawn(term.token().run_until_cancelled_owned(tidying)));
+        let region = self.clone();
+        let copying = async move { region.follow_models().await };
+        drop(term.spawn(term.token().run_until_cancelled_owned(copying)));
         let completing = async move { elected.complete_pasts().await };
         drop(term.spawn(term.token().run_until_cancelled_owned(completing)));
         drop(term.spawn(self.clone().report(term.clone())));

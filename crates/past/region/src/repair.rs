@@ -35,6 +35,7 @@ impl Region {
     /// # Errors
     /// `Corrupt` if one stays damaged; `Unavailable` if they can't be checked.
     pub(crate) async fn check_intact(&self, group: &Group) -> Result<(), Failure> {
+        Box::pin(self.copy_models_of(group)).await?;
         let request = ScrubRequest {
             repairs: true,
             only_live: true,

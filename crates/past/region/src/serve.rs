@@ -146,6 +146,7 @@ fn not_primary(group: &str, term: u64) -> Failure {
 impl Replication for Region {
     type FollowStream = Answers<pb::FollowMessage>;
     type ReadObjectStream = Answers<pb::ObjectPart>;
+    type ReadModelStream = Answers<pb::ModelPart>;
 
     async fn join(
         &self,
@@ -218,6 +219,19 @@ impl Replication for Region {
         };
         let starts = stream::iter((offset..size).step_by(PART_BYTES as usize));
         Ok(self.until_shutdown(starts.map(read).buffered(PARTS_AHEAD).boxed()))
+    }
+
+    async fn read_model(
+        &self,
+        request: Request<pb::ReadModelRequest>,
+    ) -> Result<Response<Self::ReadModelStream>, Status> {
+        let admission = &self.proxy.admission;
+        let request = admission.admit_site("ReadModel", request).await?;
+        self.topology().map_err(|failure| status_of(&failure))?;
+        let parts = self.model_parts(&request.hash).await;
+        let parts = parts.map_err(|failure| status_of(&failure))?;
+        let parts = parts.map(|part| part.map_err(|failure| status_of(&failure)));
+        Ok(self.until_shutdown(parts.boxed()))
     }
 
     async fn prefetch(

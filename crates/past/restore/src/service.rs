@@ -12,7 +12,7 @@ use holdfast_access::Access;
 use holdfast_backup::{OpenLocation, OwnBackups};
 use holdfast_index::GraphBuilder;
 use holdfast_meta::{Catalog, Channels, CollectionMeta, LoadSpec};
-use holdfast_node_api::{QueryNode, StreamNode, coordinator::CollectionName};
+use holdfast_node_api::{QueryNode, StreamNode, coordinator::CollectionName, write::Embedder};
 use holdfast_proto::backup::BackupJob;
 use holdfast_runtime::{Clock, Hlc, MemoryBudget, Shutdown};
 use holdfast_storage::{Manifest, Manifests, Store, gc::Pins};
@@ -152,9 +152,16 @@ pub struct RestoreService {
     /// Held for reading while a snapshot is created, because its backup exists before its name
     /// does.
     pub(crate) snapshot_lock: tokio::sync::RwLock<()>,
+    /// Embeds the texts of restored rows that lack their vectors.
+    pub(crate) embedder: std::sync::OnceLock<Arc<dyn Embedder>>,
 }
 
 impl RestoreService {
+    /// Lets restores call models. It is no component, because the proxy that calls them is created later.
+    pub fn set_embedder(&self, embedder: Arc<dyn Embedder>) {
+        self.embedder.get_or_init(|| embedder);
+    }
+
     /// Creates the service, which from then on records each change of the catalog.
     pub fn new(
         options: Options,
@@ -166,6 +173,7 @@ impl RestoreService {
         let service = Arc::new(Self {
             hlc,
             coordinator,
+            embedder: std::sync::OnceLock::new(),
             backup_reads: Mutex::default(),
             start_lock: tokio::sync::Mutex::default(),
             space: Space::new(Arc::clone(&parts.manifests), pins.clone(), options.gc_grace),

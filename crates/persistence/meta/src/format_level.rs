@@ -45,7 +45,10 @@ impl FormatLevel {
     /// All levels that this release knows, the lowest first.
     const ALL: [Self; 5] = [Self::V1, Self::V2, Self::V3, Self::V4, Self::V5];
     /// The features that need the newest level, as `holdfast upgrade status` lists them.
-    pub const NEW_FEATURES: [&str; 1] = ["dropping a namespace with one log record"];
+    pub const NEW_FEATURES: [&str; 2] = [
+        "dropping a namespace with one log record",
+        "changing the embedding model of a collection",
+    ];
 
     /// The number that is stored and shown.
     #[must_use]

@@ -58,7 +58,7 @@ pub use catalog::{
     file_resources::FileResource,
     ids::{band_above_keys, floor_above_keys, high_keys_among, ids_above},
     imports::{Import, ImportFile, KEY_BLOCK_ROWS},
-    jobs::{Compaction, Job, JobState, Transition, Work, check_no_secret},
+    jobs::{Compaction, Embedding, Job, JobState, Transition, Work, check_no_secret},
     protected::{ProtectedTimestamp, protection_timestamp},
     recording::{ChangeRecorder, Definition, DefinitionChange},
     restored::{AliasChanges, PublishedCollection, RestoredCollection, UndoneRestore},

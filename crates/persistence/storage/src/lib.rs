@@ -21,6 +21,7 @@
 //! | [`history`]    | what definitions and shards were at earlier moments                         |
 //! | [`timeline`]   | whose history the archive and the recovery window belong to                 |
 //! | [`second_bucket`] | another store that gets the history continuously                         |
+//! | [`models`]     | the files of local embedding models                                         |
 //! | [`replica`]    | objects between the stores of a primary and a standby site                  |
 //! | [`salvage`]    | records that only a former primary site had                                 |
 //! | [`staging`]    | what a site has received for seeding, until it is installed                 |
@@ -58,6 +59,7 @@ mod map;
 pub mod metered;
 mod metrics;
 pub mod mirror;
+pub mod models;
 pub mod parked;
 pub mod paths;
 pub mod replica;

@@ -21,6 +21,7 @@
 //! | `imports`     | the files that records name                                      |
 //! | `keyrings`    | holds encrypted records back until their keys are there          |
 //! | `files`       | the task that copies manifests and files; flush marks and bases  |
+//! | `models`      | the task that copies local embedding models                      |
 //! | `pending`     | the first manifests of restored collections                      |
 //! | `first_rows`  | the bases of restored collections at a standby site              |
 //! | `rewind`      | follows a site that has lost a failover, and was seeded          |
@@ -45,6 +46,7 @@ mod kept;
 mod keyrings;
 mod label;
 mod lineage;
+mod models;
 mod pending;
 mod progress;
 mod records;
@@ -334,6 +336,7 @@ impl SecondBucket {
             ended = Box::pin(session.follow_definitions(revision)) => ended,
             ended = Box::pin(files.run(&session)) => ended,
             ended = Box::pin(session.copy_records()) => ended,
+            ended = Box::pin(session.copy_models()) => ended,
             () = self.progress.loss() => Err(Failure::invalid("it has lost objects, which are being copied again")),
         }
     }

@@ -35,6 +35,15 @@ pub trait Throttle: Send + Sync {
     fn acquire(&self, bytes: u64) -> BoxFuture<'_, ()>;
 }
 
+/// Lets a copy run as fast as it can.
+pub(crate) struct FullSpeed;
+
+impl Throttle for FullSpeed {
+    fn acquire(&self, _: u64) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
+}
+
 /// An object of any store.
 #[derive(Clone, Copy)]
 pub struct Place<'p> {
@@ -165,7 +174,7 @@ pub async fn verify(
     Ok(())
 }
 
-async fn copy(
+pub(crate) async fn copy(
     from: Place<'_>,
     to: Place<'_>,
     content: Content,
@@ -290,7 +299,6 @@ async fn send<E: From<StorageError> + Send>(
 mod tests {
     use std::sync::Arc;
 
-    use futures::FutureExt;
     use holdfast_types::{CollectionId, Epoch, FileRole, SegmentId, ShardId};
     use object_store::memory::InMemory;
 
@@ -299,14 +307,6 @@ mod tests {
         paths,
         testing::{Fault, FaultyStore},
     };
-
-    struct Unlimited;
-
-    impl Throttle for Unlimited {
-        fn acquire(&self, _: u64) -> BoxFuture<'_, ()> {
-            std::future::ready(()).boxed()
-        }
-    }
 
     fn path(segment: i64) -> crate::ObjectPath {
         let shard = ShardId {
@@ -328,13 +328,13 @@ mod tests {
                 objects: &elsewhere,
                 location: &Location::from(format!("{segment}")),
             };
-            store.copy_to(&object, place, &Unlimited).await.unwrap();
-            verify(place, (&object).into(), &Unlimited).await.unwrap();
+            store.copy_to(&object, place, &FullSpeed).await.unwrap();
+            verify(place, (&object).into(), &FullSpeed).await.unwrap();
             let back = ObjectInfo {
                 path: path(segment + 100),
                 ..object
             };
-            store.copy_from(place, &back, &Unlimited).await.unwrap();
+            store.copy_from(place, &back, &FullSpeed).await.unwrap();
             assert!(store.read(&back).await.unwrap() == bytes);
         }
     }
@@ -349,12 +349,12 @@ mod tests {
             path: path(2),
             ..object.clone()
         };
-        let copied = store.copy_within(&object, &further, &Unlimited);
+        let copied = store.copy_within(&object, &further, &FullSpeed);
         assert!(!copied.await.unwrap());
         store.delete(&object.path).await.unwrap();
         assert_eq!(store.read(&further).await.unwrap(), "rows");
         assert_eq!(store.size(&further.path).await.unwrap(), Some(4));
-        let missing = store.copy_within(&object, &further, &Unlimited).await;
+        let missing = store.copy_within(&object, &further, &FullSpeed).await;
         assert!(matches!(missing, Err(StorageError::NotFound { .. })));
     }
 
@@ -379,7 +379,7 @@ mod tests {
             let name = path(i64::try_from(size).unwrap());
             let object = store.put(&name, bytes).await.unwrap();
             faults.fail_gets([Some(Fault::FlippedBit(9))]);
-            let refused = store.copy_to(&object, place, &Unlimited).await;
+            let refused = store.copy_to(&object, place, &FullSpeed).await;
             assert!(
                 matches!(refused, Err(StorageError::Damaged { .. })),
                 "{refused:?}"

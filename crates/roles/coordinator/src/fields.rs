@@ -270,6 +270,11 @@ pub(crate) fn next_id(meta: &mut CollectionMeta) -> Result<FieldId, Failure> {
 fn check_addition(schema: &CollectionSchema, field: &FieldSchema) -> Result<(), Failure> {
     let name = &field.name;
     check_name(NameOf::Field, name)?;
+    if schema.shadow_of(name).is_some() {
+        return Err(Failure::invalid(format!(
+            "duplicated field name {name}: `holdfast models` keeps vectors for a field of this name"
+        )));
+    }
     for (key, value) in &field.type_params {
         check_field(key, value)?;
     }
@@ -331,7 +336,7 @@ fn check_addition(schema: &CollectionSchema, field: &FieldSchema) -> Result<(), 
 }
 
 /// Checks what other crates rely on for the layout of a column.
-fn check_shape(field: &FieldSchema) -> Result<(), Failure> {
+pub(crate) fn check_shape(field: &FieldSchema) -> Result<(), Failure> {
     let name = &field.name;
     let refuse = |what: &str| Err(Failure::invalid(format!("field {name}: {what}")));
     if let Some(max) = field.data_type.vector().and_then(VectorType::dim_max) {
@@ -410,7 +415,7 @@ fn remove_from_schema(
             }
         ));
     }
-    if field.data_type.is_vector() && meta.schema.vectors().count() == 1 {
+    if field.data_type.is_vector() && meta.schema.visible_vectors().all(|it| it.id == field.id) {
         return refuse(format!("cannot drop the last vector field: {name}"));
     }
     let id = field.id;

@@ -13,7 +13,7 @@ use holdfast_node_api::coordinator::{
 use holdfast_storage::SegmentEntry;
 use holdfast_types::{
     CollectionSchema, DataType, Failure, FieldId, FieldSchema, FileRole, FunctionId, FunctionKind,
-    FunctionSchema, IndexId, embedding::EMBEDDED_BY, schema::FIRST_FUNCTION,
+    FunctionSchema, IndexId, embedding::EMBEDDED_BY, schema::FIRST_FUNCTION, shadow::Shadow,
 };
 
 use crate::{
@@ -66,19 +66,28 @@ impl CoordinatorService {
         name: &CollectionName,
         change: FunctionChange,
     ) -> Result<(), Failure> {
-        let has_rows = match change {
-            FunctionChange::Attach(_) | FunctionChange::Replace(_) => {
-                self.statistics(name, None).await?.rows > 0
+        let before = self.resolve(name)?;
+        let function = match &change {
+            FunctionChange::Shadow(change) => return self.change_shadow(name, change).await,
+            FunctionChange::Attach(function) | FunctionChange::Replace(function) => Some(function),
+            FunctionChange::Detach(_) => None,
+        };
+        // Only a field without rows can get another model.
+        let is_empty = match function {
+            Some(function) if other_model(&before.schema, function).is_some() => {
+                self.statistics(name, None).await?.rows == 0
             }
-            FunctionChange::Detach(_) => false,
+            Some(_) | None => false,
         };
         self.change_schema(name, |meta| {
-            let before = Arc::clone(&meta.schema);
-            apply(Arc::make_mut(&mut meta.schema), &change)?;
-            if has_rows {
-                check_same_models(&before, &meta.schema)?;
+            if let Some(function) = function.filter(|_| !is_empty) {
+                check_same_model(&meta.schema, function)?;
             }
-            Ok(())
+            let before = Arc::clone(&meta.schema);
+            let schema = Arc::make_mut(&mut meta.schema);
+            apply(schema, &change)?;
+            remember_models(&before, schema);
+            next_version(schema)
         })
         .await
     }
@@ -96,7 +105,7 @@ impl CoordinatorService {
                     name.collection
                 ))
             })?;
-            if meta.schema.vectors().count() == 1 {
+            if meta.schema.visible_vectors().all(|field| field.id == output) {
                 return Err(Failure::invalid(format!(
                     "cannot drop function {function}: it would leave no vector field in the collection"
                 )));
@@ -113,10 +122,12 @@ impl CoordinatorService {
 fn apply(schema: &mut CollectionSchema, change: &FunctionChange) -> Result<(), Failure> {
     let place = |schema: &CollectionSchema, name: &str| {
         let mut functions = schema.functions.iter();
-        functions.position(|f| f.name == name && f.kind == FunctionKind::TextEmbedding)
+        // A shadow field can't be without its function.
+        functions
+            .position(|f| f.name == name && f.kind == FunctionKind::TextEmbedding)
+            .filter(|_| Shadow::split(name).is_none())
     };
     let not_found = |name: &str| Failure::invalid(format!("function {name} not found"));
-    let before = schema.clone();
     match change {
         FunctionChange::Attach(function) => {
             check_fields(schema, function, None)?;
@@ -138,9 +149,9 @@ fn apply(schema: &mut CollectionSchema, change: &FunctionChange) -> Result<(), F
             let at = place(schema, name).ok_or_else(|| not_found(name))?;
             schema.functions.remove(at);
         }
+        FunctionChange::Shadow(_) => return Err(Failure::internal("not a change of a function")),
     }
-    remember_models(&before, schema);
-    next_version(schema)
+    Ok(())
 }
 
 /// Records the model in each field that has lost its function, and removes that record from each field that has
@@ -150,26 +161,28 @@ fn remember_models(before: &CollectionSchema, schema: &mut CollectionSchema) {
         let Some(model) = before.model_of(field.id) else {
             continue;
         };
-        field.type_params.retain(|(key, _)| key != EMBEDDED_BY);
-        if schema.functions.iter().all(|it| it.output != field.id) {
-            field.type_params.push((EMBEDDED_BY.to_owned(), model));
-        }
+        let has_function = schema.functions.iter().any(|it| it.output == field.id);
+        field.set_type_param(EMBEDDED_BY, (!has_function).then_some(model));
     }
 }
 
-/// Refuses a change after which searches would compare the vectors of two models.
-fn check_same_models(before: &CollectionSchema, after: &CollectionSchema) -> Result<(), Failure> {
-    for field in &after.fields {
-        if let Some((old, new)) = before.model_of(field.id).zip(after.model_of(field.id))
-            && old != new
-        {
-            return Err(Failure::invalid(format!(
-                "field {} has vectors of one model ({old}), which can't be compared with those of another ({new}): add a new field with a function for the new model, and upsert the texts",
-                field.name
-            )));
-        }
-    }
-    Ok(())
+/// The model that the vectors in a function's output come from, if that is not the function's own.
+fn other_model(schema: &CollectionSchema, function: &FunctionSchema) -> Option<String> {
+    let stored = schema.model_of(function.output)?;
+    (function.model()? != stored).then_some(stored)
+}
+
+/// Refuses a function with which searches would compare the vectors of two models.
+fn check_same_model(schema: &CollectionSchema, function: &FunctionSchema) -> Result<(), Failure> {
+    let output = schema.field_by_id(function.output);
+    let Some((output, old)) = output.zip(other_model(schema, function)) else {
+        return Ok(());
+    };
+    Err(Failure::invalid(format!(
+        "field {} has vectors of one model ({old}), which can't be compared with those of another ({}): `holdfast models change` embeds its rows again",
+        output.name,
+        function.model().unwrap_or_default()
+    )))
 }
 
 /// Checks a function against the schema as it is: its fields may have been dropped since the caller
@@ -213,7 +226,7 @@ fn as_added(output: &FieldSchema) -> FieldSchema {
     }
 }
 
-fn define(
+pub(crate) fn define(
     meta: &mut CollectionMeta,
     function: &FunctionSchema,
     output: &str,

@@ -16,6 +16,7 @@
 //! | `known_id`     | changes that are meant for a collection or database by its id     |
 //! | `properties`   | which properties are accepted, and what they mean                 |
 //! | `fields`       | DDL of fields                                                     |
+//! | `shadows`      | DDL of the shadow fields by which a collection changes its model  |
 //! | `structs`      | DDL of arrays of structs                                          |
 //! | `functions`    | DDL of functions                                                  |
 //! | `partitions`   | DDL of partitions                                                 |
@@ -78,6 +79,7 @@ mod reconcile;
 mod relocate;
 mod restores;
 pub mod service;
+mod shadows;
 mod sites;
 mod structs;
 #[cfg(test)]

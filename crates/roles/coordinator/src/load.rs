@@ -276,6 +276,8 @@ fn fields(meta: &CollectionMeta, names: &[String]) -> Result<Vec<FieldId>, Failu
         // The dynamic field is loaded whether it is listed or not.
         ids.extend(named.iter().filter(|f| !f.is_dynamic).map(|f| f.id));
     }
+    let shadows = schema.fields.iter().filter(|f| f.is_shadow());
+    ids.extend(shadows.map(|f| f.id));
     ids.extend(schema.has_namespaces().then(|| schema.primary().id));
     ids.sort_unstable();
     ids.dedup();
@@ -292,7 +294,7 @@ fn fields(meta: &CollectionMeta, names: &[String]) -> Result<Vec<FieldId>, Failu
     if let Some(key) = schema.partition_key().filter(|f| !ids.contains(&f.id)) {
         return lacks(&format!("partition key field {}", key.name));
     }
-    if !schema.vectors().any(|f| ids.contains(&f.id)) {
+    if !schema.visible_vectors().any(|f| ids.contains(&f.id)) {
         return lacks("vector field");
     }
     let all = schema.fields.iter().filter(|f| !f.is_dynamic);

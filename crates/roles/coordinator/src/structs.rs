@@ -64,7 +64,7 @@ fn check_addition(schema: &CollectionSchema, add: &AddStruct) -> Result<(), Fail
 pub(crate) fn remove(meta: &mut CollectionMeta, parent: &StructSchema) -> Result<(), Failure> {
     let id = parent.id;
     let version = meta.schema.version;
-    if meta.schema.vectors().all(|f| f.parent == Some(id)) {
+    if meta.schema.visible_vectors().all(|f| f.parent == Some(id)) {
         return Err(Failure::invalid(format!(
             "cannot drop struct array field {}: it would leave no vector field in the collection",
             parent.name

@@ -41,10 +41,10 @@ use tokio::time::Instant;
 
 pub use self::workers::ListWorkers;
 use self::{job::Importing, rows::collection, tasks::Tasks, workers::Workers};
-use crate::{Proxy, write::embedding::Paid};
-
-/// How long an import waits out the rate limit of a model server without getting an answer.
-const MODEL_WAIT_MAX: Duration = Duration::from_secs(3_600);
+use crate::{
+    Proxy,
+    write::embedding::{JOB_WAIT_MAX, Paid},
+};
 
 impl Proxy {
     /// Returns the executor that runs import jobs beside the active coordinator. Without `workers`,
@@ -70,7 +70,7 @@ impl Proxy {
 
     fn importer_until(&self, deadline: Option<Instant>) -> Arc<dyn Importer> {
         let paid = Paid::new(Patience {
-            wait_max: MODEL_WAIT_MAX,
+            wait_max: JOB_WAIT_MAX,
             deadline,
         });
         Arc::new(Tasks::new(self.clone(), paid))
@@ -188,7 +188,11 @@ fn asks_model(proxy: &Proxy, import: &Import) -> bool {
 pub(crate) fn import_of(work: &Work) -> Option<&Import> {
     match work {
         Work::Import(import) => Some(import),
-        Work::Backup(..) | Work::Compaction(_) | Work::Transition(_) | Work::Encryption(_) => None,
+        Work::Backup(..)
+        | Work::Compaction(_)
+        | Work::Transition(_)
+        | Work::Encryption(_)
+        | Work::Embedding(_) => None,
     }
 }
 

@@ -28,6 +28,8 @@
 //! | [`read`]    | search, hybrid search, query, iterators                                        |
 //! | [`namespaces`] | lists, counts and drops the namespaces of a collection                      |
 //! | [`imports`] | bulk imports                                                                   |
+//! | `local_models` | puts the models of existing functions into the object store                 |
+//! | [`model_change`] | changes the embedding model of a live collection                          |
 //! | [`info`]    | flush, compaction, statistics, segments, components of the server              |
 //! | [`snapshots`] | snapshots of collections                                                     |
 //! | [`model_waits`] | limits the memory of calls that wait for a model server                    |
@@ -48,8 +50,10 @@ mod forward;
 mod grpc;
 mod imports;
 mod info;
+mod local_models;
 mod metered;
 mod metrics;
+mod model_change;
 mod model_waits;
 mod moved_names;
 mod namespaces;

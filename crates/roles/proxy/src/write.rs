@@ -11,6 +11,7 @@
 //! | `drop_namespace` | all rows of a namespace                                       |
 //! | `functions`  | fills the fields that BM25 functions compute                      |
 //! | `embedding`  | vectors of texts, from a model server                             |
+//! | `missing_vectors` | embeds the texts of whole rows that lack their vectors       |
 //! | `request`    | checks that the calls share                                       |
 //! | `visibility` | refuses writes that would hide rows                               |
 //! | `rows`       | the columns of a request, and whole rows of them                  |
@@ -35,13 +36,14 @@ pub(crate) mod idempotency;
 pub(crate) mod insert;
 mod json;
 mod merge;
+pub(crate) mod missing_vectors;
 mod partial;
 pub(crate) mod request;
 mod row_namespaces;
 pub(crate) mod row_router;
 pub(crate) mod rows;
 pub(crate) mod send;
-mod stored;
+pub(crate) mod stored;
 pub(crate) mod upsert;
 mod visibility;
 

@@ -71,9 +71,9 @@ const READ_ONLY: &[&str] = &[
 /// Calls and services that no operation uses, each with the reason.
 const EXCUSED: &[(&str, &str)] = &[
     ("CreateNamespace", "a namespace exists only by its rows"),
-    ("AddCollectionFunction", "it needs a model server"),
-    ("AlterCollectionFunction", "it needs a model server"),
-    ("DropCollectionFunction", "it needs a model server"),
+    ("AddCollectionFunction", "it changes no stored row"),
+    ("AlterCollectionFunction", "it changes no stored row"),
+    ("DropCollectionFunction", "it changes no stored row"),
 ];
 
 /// The page that lists the public calls. Another test checks that it matches the code.

@@ -9,6 +9,7 @@
 //! | `undo`, `repeats`      | undoing a delete; writes that are sent again with the same key   |
 //! | `backups`, `snapshots` | backups and their schedules; Milvus's snapshots                  |
 //! | `maintenance`          | jobs, channels, and draining nodes                               |
+//! | `models`               | a change of the embedding model, beside writes and restores      |
 //! | `keys`                 | encryption, rotation, revocation, and rows that are readable     |
 //! | `objects`              | a folder or a bucket, and which of its objects are needed        |
 //! | `damage`               | damaged objects and their repair                                 |
@@ -34,6 +35,7 @@ mod gaps;
 mod history_scenarios;
 mod keys;
 mod maintenance;
+mod models;
 mod moments;
 mod objects;
 mod partners;
@@ -74,6 +76,7 @@ use crate::{
 
 pub(crate) use history_scenarios::SCENARIOS as HISTORY_SCENARIOS;
 pub(crate) use keys::SCENARIOS as KEY_SCENARIOS;
+pub(crate) use models::SCENARIOS as MODEL_SCENARIOS;
 pub(crate) use partners::SCENARIOS as PARTNER_SCENARIOS;
 pub use refutation::Refutation;
 pub(crate) use salvage_scenarios::SCENARIOS as SALVAGE_SCENARIOS;
@@ -89,6 +92,7 @@ pub(crate) const OPERATIONS: &[&[Operation]] = &[
     failovers::OPERATIONS,
     keys::OPERATIONS,
     maintenance::OPERATIONS,
+    models::OPERATIONS,
     past::OPERATIONS,
     regions::OPERATIONS,
     repeats::OPERATIONS,

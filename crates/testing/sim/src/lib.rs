@@ -5,6 +5,7 @@
 //! |----------------------------------|---------------------------------------------------------|
 //! | `layout`, `plan`                 | what a seed draws                                       |
 //! | `world`, `site`, `node`, `stores`, `program` | machines, their processes, and commands     |
+//! | `model_server`                   | a mock of two embedding models                          |
 //! | `client`, [`rows`]               | calls, and what is in them                              |
 //! | `operation`, `operations`        | the table of steps; those of applications, and faults   |
 //! | `disasters`                      | the steps of operators: recovery and regions            |
@@ -34,6 +35,7 @@ mod history;
 mod layout;
 mod liveness;
 pub mod model;
+mod model_server;
 mod node;
 mod operations;
 mod outages;

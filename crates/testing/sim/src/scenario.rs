@@ -51,6 +51,7 @@ impl Scenario {
             disasters::PARTNER_SCENARIOS,
             disasters::READ_SCENARIOS,
             disasters::KEY_SCENARIOS,
+            disasters::MODEL_SCENARIOS,
             disasters::TIMELINE_SCENARIOS,
             disasters::VERDICT_SCENARIOS,
         ]

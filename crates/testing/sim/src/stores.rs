@@ -9,7 +9,7 @@ use tokio::net::TcpListener;
 
 use crate::Settings;
 
-const PORT: u16 = 9000;
+pub(crate) const PORT: u16 = 9000;
 
 /// An S3 server with one bucket.
 #[derive(Clone)]
@@ -65,7 +65,10 @@ impl Etcd {
     }
 }
 
-fn serve<F: Future>(name: &str, server: impl FnOnce(TcpListener) -> F + Send + 'static) -> Machine {
+pub(crate) fn serve<F: Future>(
+    name: &str,
+    server: impl FnOnce(TcpListener) -> F + Send + 'static,
+) -> Machine {
     let machine = Machine::new(name);
     machine.spawn(name, move || {
         crate::run::runtime().block_on(async {

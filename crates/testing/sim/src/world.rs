@@ -11,7 +11,7 @@ use tokio::{sync::RwLock, time::timeout};
 
 use crate::{
     Context, Etcd, History, Layout, Node, Settings, Site, client::Connections, disasters,
-    model::Model, operations, outages::Part, program,
+    model::Model, model_server, operations, outages::Part, program,
 };
 
 /// The login of the operator and of most clients.
@@ -31,6 +31,8 @@ pub struct World {
     pub history: History,
     /// The witness of automatic failovers.
     pub witness: Option<Etcd>,
+    /// The URL of the model server.
+    model_server: String,
     /// Where commands run. No fault reaches it, and all servers can use its folder.
     pub operator: Machine,
     /// Steps that read or change rows or definitions hold this lock shared. They are skipped while
@@ -54,6 +56,7 @@ impl World {
             history: History::default(),
             witness: layout.witness.then(|| Etcd::start("witness")),
             operator: Machine::new("operator"),
+            model_server: model_server::start(),
             layout,
             clients: RwLock::default(),
             large_writes,
@@ -135,6 +138,7 @@ impl World {
     pub fn settings(&self) -> Settings {
         let mut settings = self.layout.settings.clone();
         settings.set("import.location", self.import_dir().to_string_lossy());
+        settings.set("models.openai_url", self.model_server.as_str());
         settings.extend(&self.key_settings("operator"));
         if self.layout.logins {
             settings.set("auth.enabled", true);

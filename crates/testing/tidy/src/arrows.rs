@@ -71,7 +71,7 @@ pub const ARROWS: &[(&str, &str)] = &[
     // the rows of a write, which travel as they are logged.
     ("node-api", "types expr index segment proto wal"),
     // The clients of model servers, which rank texts and turn them into vectors.
-    ("models", "types runtime tls"),
+    ("models", "types runtime tls storage"),
     // Runs jobs. A separate crate, because both the coordinator and the proxy do their work.
     ("jobs", "types runtime proto meta"),
     // The members of the cluster. What a process does with the list is decided elsewhere.

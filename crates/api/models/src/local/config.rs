@@ -83,8 +83,15 @@ impl Config {
             pooling: pooling.unwrap_or(Pooling::Mean),
             tokens: tokens.unwrap_or(TOKENS_DEFAULT).min(TOKENS_MAX),
         };
-        let tokenizer = parse("tokenizer_config.json", &files.tokenizer)?;
-        let prompts = parse("config_sentence_transformers.json", &files.prompts)?;
+        // Existing functions need neither of these files, and a new one reports what it has to guess.
+        let optional = |file: &str, content: &[u8]| {
+            parse(file, content).unwrap_or_else(|error| {
+                tracing::warn!(model = name, error, "a file of a model is ignored");
+                Json::Null
+            })
+        };
+        let tokenizer = optional("tokenizer_config.json", &files.tokenizer);
+        let prompts = optional("config_sentence_transformers.json", &files.prompts);
         let mut config = Self {
             usual,
             pooling,

@@ -60,9 +60,7 @@ fn add_prompts(function: &mut FunctionSchema, model: &Loaded) -> Result<bool, Fa
     let own = model.config.prompts.clone().unwrap_or_default();
     let mut is_known = model.config.prompts.is_some();
     for (key, own) in [(INGESTION_PROMPT, own.stored), (SEARCH_PROMPT, own.query)] {
-        let mut params = function.params.iter();
-        let given = params.find(|(name, _)| name.eq_ignore_ascii_case(key));
-        let given = given.map(|(_, prompt)| prompt);
+        let given = function.param(key);
         is_known |= given.is_some();
         if !model.config.pools_prompts && !given.unwrap_or(&own).is_empty() {
             return Err(Failure::new(

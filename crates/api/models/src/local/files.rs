@@ -7,6 +7,8 @@ use std::{
     sync::atomic::{AtomicU64, Ordering::Relaxed},
 };
 
+use bytes::Bytes;
+use holdfast_storage::Digest;
 use tokio::{fs, io::AsyncWriteExt};
 
 use super::hub::Hub;
@@ -43,10 +45,12 @@ pub(super) struct Progress {
 
 /// The contents of a model's files.
 pub(super) struct Contents {
-    pub(super) tokenizer: Vec<u8>,
-    pub(super) graph: Vec<u8>,
-    pub(super) configs: Configs,
-    pub(super) hash: String,
+    /// The first [`HASHED`] files, each after its length. This is the model's object in the store.
+    pub(super) hashed: Bytes,
+    /// The other files, in the same form.
+    pub(super) others: Bytes,
+    /// The BLAKE3 of `hashed`.
+    pub(super) hash: Digest,
 }
 
 /// The contents of the optional files. One that the model lacks is empty.
@@ -58,42 +62,55 @@ pub(super) struct Configs {
     pub(super) prompts: Vec<u8>,
 }
 
-/// Reads and hashes a model's files.
-pub(super) fn read(folder: &Path) -> Result<Contents, String> {
-    let mut contents = <[Vec<u8>; FILES.len()]>::default();
-    for (content, (name, is_required)) in contents.iter_mut().zip(FILES) {
-        match std::fs::read(folder.join(name)) {
-            Ok(bytes) => *content = bytes,
-            Err(error) if error.kind() == io::ErrorKind::NotFound && !is_required => {}
-            Err(error) => return Err(format!("{name}: {error}")),
-        }
-    }
-    let mut hasher = blake3::Hasher::new();
-    for content in &contents[..HASHED] {
-        hasher
-            .update(&(content.len() as u64).to_le_bytes())
-            .update(content);
-    }
-    let [
-        tokenizer,
-        pooling,
-        limits,
-        modules,
-        graph,
-        tokenizer_config,
-        prompts,
-    ] = contents;
-    Ok(Contents {
-        tokenizer,
-        graph,
-        configs: Configs {
+impl Contents {
+    /// Returns the tokenizer, the graph and the optional files.
+    pub(super) fn split(self) -> Result<(Vec<u8>, Vec<u8>, Configs), String> {
+        let files = split(&self.hashed).ok_or("its object in the store has an unknown form")?;
+        let [tokenizer, pooling, limits, modules, graph] = files;
+        let [tokenizer_config, prompts] = split(&self.others).unwrap_or_default();
+        let configs = Configs {
             pooling,
             limits,
             modules,
             tokenizer: tokenizer_config,
             prompts,
-        },
-        hash: hasher.finalize().to_string(),
+        };
+        Ok((tokenizer, graph, configs))
+    }
+}
+
+/// Splits files that each follow their length.
+fn split<const N: usize>(mut joined: &[u8]) -> Option<[Vec<u8>; N]> {
+    let mut files = Vec::new();
+    while let Some((length, rest)) = joined.split_first_chunk() {
+        let length = usize::try_from(u64::from_le_bytes(*length)).ok()?;
+        let (file, rest) = rest.split_at_checked(length)?;
+        files.push(file.to_vec());
+        joined = rest;
+    }
+    files.try_into().ok()
+}
+
+/// Reads and hashes a model's files.
+pub(super) fn read(folder: &Path) -> Result<Contents, String> {
+    let join = |files: &[(&str, bool)]| {
+        let mut joined = Vec::new();
+        for (name, is_required) in files {
+            let content = match std::fs::read(folder.join(name)) {
+                Ok(content) => content,
+                Err(error) if error.kind() == io::ErrorKind::NotFound && !is_required => Vec::new(),
+                Err(error) => return Err(format!("{name}: {error}")),
+            };
+            joined.extend((content.len() as u64).to_le_bytes());
+            joined.extend(content);
+        }
+        Ok(Bytes::from(joined))
+    };
+    let hashed = join(&FILES[..HASHED])?;
+    Ok(Contents {
+        hash: Digest::of(&hashed),
+        others: join(&FILES[HASHED..])?,
+        hashed,
     })
 }
 

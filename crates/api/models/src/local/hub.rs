@@ -3,7 +3,7 @@
 use std::{error::Error, time::Duration};
 
 use holdfast_runtime::Backoff;
-use reqwest::{Client, Response, StatusCode};
+use reqwest::{Client, Method, Response, StatusCode};
 use tokio::time::Instant;
 
 use crate::{
@@ -79,12 +79,14 @@ impl Repository<'_> {
     pub(super) async fn file(&mut self, name: &str) -> Result<Option<Response>> {
         let revision = self.commit().unwrap_or("main");
         let url = format!("{}/{}/resolve/{revision}/{name}", self.hub.url, self.model);
-        let answer = self.get(&url).await?;
+        let answer = self.send(Method::GET, &url).await?;
         if self.commit.is_none() {
-            let named = answer.headers().get("x-repo-commit");
-            let named = named.and_then(|value| value.to_str().ok());
-            let is_hash = |it: &&str| it.len() >= 40 && it.bytes().all(|b| b.is_ascii_hexdigit());
-            self.commit = named.filter(is_hash).map(str::to_owned);
+            self.commit = commit_of(&answer);
+        }
+        // Hugging Face's own client asks with HEAD, and some mirrors name the commit only then.
+        if self.commit.is_none() && answer.status().is_success() {
+            let head = self.send(Method::HEAD, &url).await;
+            self.commit = head.ok().as_ref().and_then(commit_of);
         }
         match answer.status() {
             StatusCode::NOT_FOUND => Ok(None),
@@ -97,11 +99,11 @@ impl Repository<'_> {
     }
 
     /// Sends a request, and repeats it while the hub answers with a rate limit.
-    async fn get(&self, url: &str) -> Result<Response> {
+    async fn send(&self, method: Method, url: &str) -> Result<Response> {
         let deadline = Instant::now() + RATE_LIMIT_WAIT;
         let mut pauses = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         loop {
-            let mut request = self.client.get(url);
+            let mut request = self.client.request(method.clone(), url);
             if let Some(token) = &self.hub.token {
                 request = request.bearer_auth(token);
             }
@@ -115,4 +117,11 @@ impl Repository<'_> {
             tokio::time::sleep(pause).await;
         }
     }
+}
+
+/// The commit that an answer names.
+fn commit_of(answer: &Response) -> Option<String> {
+    let named = answer.headers().get("x-repo-commit")?.to_str().ok()?;
+    let is_hash = named.len() >= 40 && named.bytes().all(|b| b.is_ascii_hexdigit());
+    is_hash.then(|| named.to_owned())
 }

@@ -11,7 +11,9 @@ use holdfast_proto::{
     },
 };
 use holdfast_runtime::Reservation;
-use holdfast_types::{VectorType, limits::MAX_HYBRID_REQUESTS, schema::struct_field_name};
+use holdfast_types::{
+    VectorType, limits::MAX_HYBRID_REQUESTS, schema::struct_field_name, shadow::DEFAULT_ANNS_FIELD,
+};
 use prost::Message;
 use schemars::JsonSchema;
 use serde::{Deserialize, de::IgnoredAny};
@@ -505,8 +507,22 @@ fn queries_of(schema: &CollectionSchema, name: &str) -> Result<Queries, Refusal>
             ))
         });
     }
-    match (vectors.next(), vectors.next()) {
-        (Some((_, only)), None) => Ok(only),
+    let is_default =
+        |field: &&FieldSchema| get(&field.type_params, DEFAULT_ANNS_FIELD) == Some("true");
+    let default = schema
+        .fields
+        .iter()
+        .find(is_default)
+        .map(|it| it.name.clone());
+    let default = default.or_else(|| {
+        schema.struct_array_fields.iter().find_map(|parent| {
+            let field = parent.fields.iter().find(is_default)?;
+            Some(struct_field_name(&parent.name, &field.name))
+        })
+    });
+    match (vectors.next(), vectors.next(), default) {
+        (Some((_, only)), None, _) => Ok(only),
+        (_, _, Some(default)) => queries_of(schema, &default),
         _ => Err(Refusal::missing(
             "annsField: the collection has several vector fields, and one",
         )),

@@ -239,10 +239,10 @@ fn check_embedding(
 ) -> Result<(), Failure> {
     let refuse = |problem: String| Err(refused(function, &problem));
     check_text(function, "TextEmbedding", input)?;
-    if input.nullable {
+    if input.nullable && !output.nullable {
         return refuse(format!(
-            "its input field {} cannot be nullable, because no model takes a missing text",
-            input.name
+            "its input field {} cannot be nullable unless its output field {} is, because no model takes a missing text",
+            input.name, output.name
         ));
     }
     if output.data_type == DataType::INT8_VECTOR {

@@ -6,9 +6,13 @@ use holdfast_meta::{
 };
 use holdfast_node_api::coordinator::{
     AddFunction, AddStruct, CollectionName, CreateCollection, FunctionChange, LoadState,
+    ShadowChange, ShadowStep,
 };
 use holdfast_proto::internal::node as pb;
-use holdfast_types::{Failure, FieldId, FieldSchema, schema::FIRST_USER_FIELD};
+use holdfast_types::{
+    CollectionId, Failure, FieldId, FieldSchema, Timestamp, schema::FIRST_USER_FIELD,
+    shadow::Backfill,
+};
 
 use super::{Malformed, WireMessage, present, required};
 
@@ -167,6 +171,7 @@ impl WireMessage for (CollectionName, FunctionChange) {
             FunctionChange::Attach(function) => Change::Attach(function_to_bytes(&function)),
             FunctionChange::Replace(function) => Change::Replace(function_to_bytes(&function)),
             FunctionChange::Detach(name) => Change::Detach(name),
+            FunctionChange::Shadow(change) => Change::Shadow(shadow_to_wire(change)),
         };
         Ok(pb::ChangeFunctionsRequest {
             name,
@@ -184,9 +189,70 @@ impl WireMessage for (CollectionName, FunctionChange) {
             Change::Attach(bytes) => FunctionChange::Attach(function(&bytes)?),
             Change::Replace(bytes) => FunctionChange::Replace(function(&bytes)?),
             Change::Detach(name) => FunctionChange::Detach(name),
+            Change::Shadow(change) => FunctionChange::Shadow(shadow_from_wire(change)?),
         };
         Ok((name, change))
     }
+}
+
+fn shadow_to_wire(change: ShadowChange) -> pb::ShadowRequest {
+    use pb::shadow_request::Step;
+    let backfill_to_wire = |backfill| match backfill {
+        None => pb::ShadowBackfill::None.into(),
+        Some(Backfill::Only) => pb::ShadowBackfill::Only.into(),
+        Some(Backfill::ThenSwitch) => pb::ShadowBackfill::ThenSwitch.into(),
+    };
+    let step = match change.step {
+        ShadowStep::Add {
+            dim,
+            function,
+            backfill,
+        } => Step::Add(pb::AddShadow {
+            dim,
+            function: function_to_bytes(&function),
+            backfill: backfill_to_wire(backfill),
+        }),
+        ShadowStep::SetBackfill(backfill) => Step::SetBackfill(backfill_to_wire(backfill)),
+        ShadowStep::EndBackfill { shadow, filled_at } => Step::EndBackfill(pb::EndBackfill {
+            shadow: shadow.0,
+            filled_at: filled_at.0,
+        }),
+        ShadowStep::Drop => Step::Drop(pb::Done::default()),
+    };
+    pb::ShadowRequest {
+        collection: change.collection.0,
+        field: change.field,
+        step: Some(step),
+    }
+}
+
+fn shadow_from_wire(wire: pb::ShadowRequest) -> Result<ShadowChange, Malformed> {
+    use pb::shadow_request::Step;
+    let backfill = |number: i32| match pb::ShadowBackfill::try_from(number) {
+        Ok(pb::ShadowBackfill::None) => Ok(None),
+        Ok(pb::ShadowBackfill::Only) => Ok(Some(Backfill::Only)),
+        Ok(pb::ShadowBackfill::ThenSwitch) => Ok(Some(Backfill::ThenSwitch)),
+        Err(error) => Err(Malformed::new("backfill", error.to_string())),
+    };
+    let step = match present("step", wire.step)? {
+        Step::Add(add) => ShadowStep::Add {
+            dim: add.dim,
+            function: function_from_bytes(&add.function)
+                .map_err(|e| Malformed::new("function", e.message))?,
+            backfill: backfill(add.backfill)?,
+        },
+        Step::SetBackfill(number) => ShadowStep::SetBackfill(backfill(number)?),
+        Step::EndBackfill(end) => ShadowStep::EndBackfill {
+            shadow: FieldId(end.shadow),
+            filled_at: Timestamp(end.filled_at),
+        },
+        Step::Drop(_) => ShadowStep::Drop,
+    };
+    Ok(ShadowChange {
+        collection: CollectionId(wire.collection),
+        field: wire.field,
+        step,
+    })
 }
 
 impl WireMessage for LoadState {

@@ -51,6 +51,7 @@ fn sample() -> Backup {
         left_out: Vec::new(),
         keyrings: Vec::new(),
         last_records: Vec::new(),
+        models: Vec::new(),
         name: "nightly".to_owned(),
         ts: Timestamp(77),
         release: "0.1".to_owned(),

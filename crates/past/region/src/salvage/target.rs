@@ -185,12 +185,24 @@ impl<'r> Fitting<'r> {
         Ok(())
     }
 
-    /// The fields whose values the rows bring. Terms and signatures are computed again, and stored keys
-    /// are written as primary keys.
+    /// The fields whose values the rows bring. Terms, signatures and the vectors of another model are
+    /// computed again, and stored keys are written as primary keys.
     fn stored_fields(&self) -> Vec<&'r FieldSchema> {
         let schema = &self.old.schema;
+        let today = &self.meta.schema;
+        let is_embedded_again = |field: &FieldSchema| {
+            today.field(&field.name).is_some_and(|now| {
+                let is_other =
+                    now.dim != field.dim || today.has_another_model(now.id, schema, field.id);
+                is_other
+                    && today.embedding_of(now.id).is_some()
+                    && schema.embedding_of(field.id).is_some()
+            })
+        };
         let fields = schema.visible_fields();
-        fields.filter(|it| !schema.is_computed(it.id)).collect()
+        fields
+            .filter(|it| !schema.is_computed(it.id) && !is_embedded_again(it))
+            .collect()
     }
 
     fn shared_field(&self, field: &FieldSchema) -> Option<&FieldSchema> {

@@ -434,12 +434,28 @@ impl RestoreService {
         Ok(())
     }
 
+    /// Embeds the texts of rows that are from before a field's function or model.
+    async fn with_missing_vectors(
+        &self,
+        schema: &Arc<CollectionSchema>,
+        parts: Vec<WritePart>,
+    ) -> Result<Vec<WritePart>, Failure> {
+        let mut fields = schema.fields.iter();
+        if !fields.any(|it| it.nullable && schema.embedding_of(it.id).is_some()) {
+            return Ok(parts);
+        }
+        let embedder = self.embedder.get();
+        let embedder = embedder.ok_or_else(|| Failure::internal("this process has no models"))?;
+        embedder.add_missing_vectors(schema, parts).await
+    }
+
     async fn write_parts(
         &self,
         meta: &CollectionMeta,
         parts: Vec<WritePart>,
         unchanged_since: Option<Timestamp>,
     ) -> Result<(), Failure> {
+        let parts = self.with_missing_vectors(&meta.schema, parts).await?;
         let request = WriteRequest {
             name: None,
             collection: meta.id,

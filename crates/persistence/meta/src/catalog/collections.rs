@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use holdfast_types::{
-    Code, CollectionId, Failure, FieldId, PartitionId, Timestamp, schema::FIRST_USER_FIELD,
+    Code, CollectionId, Failure, FieldId, FieldSchema, PartitionId, Timestamp,
+    schema::FIRST_USER_FIELD,
 };
 
 use super::{
@@ -187,7 +188,12 @@ impl Catalog {
                 // `redefined` must increase, or the recorder won't give the change a timestamp.
                 new.redefined = raised(new.redefined, Some(new.updated));
             }
-            let txn = Txn::new().expect_unchanged(&key, Some(&version));
+            let mut txn = Txn::new().expect_unchanged(&key, Some(&version));
+            // An owner that has not heard of a shadow field would accept rows without its vectors.
+            let is_added = |field: &FieldSchema| field.id >= old.next_field_id;
+            if (new.schema.fields.iter()).any(|field| is_added(field) && field.is_shadow()) {
+                txn = noting_move(txn);
+            }
             if self.commit(put(txn, &key, &new)?).await? {
                 return Ok(Arc::new(new));
             }

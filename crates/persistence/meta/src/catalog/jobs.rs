@@ -9,7 +9,7 @@ use holdfast_proto::backup::{
     BackupJob, BackupName, BackupOutcome, BackupScope, BackupTask, EarlierState, Problem,
 };
 pub use holdfast_proto::persisted::catalog::Transition;
-use holdfast_types::{CollectionId, Failure, Timestamp, backup::BackupProgress};
+use holdfast_types::{CollectionId, Failure, FieldId, Timestamp, backup::BackupProgress};
 
 use super::{ATTEMPTS_MAX, Catalog, changed_too_often, imports::Import, put};
 use crate::{DatabaseMeta, Expect, Txn, TxnOutcome, codec, envelope, keys, store::MAX_VALUE_BYTES};
@@ -58,6 +58,23 @@ pub enum Work {
     Transition(Transition),
     /// Rewrites the files of this database that are unencrypted or use an old key.
     Encryption(String),
+    /// Embeds the texts of the rows that lack their vector in a field.
+    Embedding(Embedding),
+}
+
+/// The work of a job that backfills the output of a TextEmbedding function.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Embedding {
+    /// The name of the database when the job was added.
+    pub database: String,
+    /// The name of the collection when the job was added.
+    pub collection_name: String,
+    /// The collection.
+    pub collection: CollectionId,
+    /// The function's output.
+    pub field: FieldId,
+    /// How many rows the job has embedded.
+    pub rows: u64,
 }
 
 /// The work of a job that merges segments.
@@ -157,11 +174,17 @@ impl Job {
     }
 
     pub(super) fn key(&self) -> String {
+        keys::job(self.key_prefix(), self.id)
+    }
+
+    fn key_prefix(&self) -> &'static str {
         match self.work {
-            Work::Import(_) => keys::job(keys::IMPORTS, self.id),
-            Work::Backup(..) | Work::Compaction(_) | Work::Transition(_) | Work::Encryption(_) => {
-                keys::job(keys::JOBS, self.id)
-            }
+            Work::Import(_) => keys::IMPORTS,
+            Work::Backup(..)
+            | Work::Compaction(_)
+            | Work::Transition(_)
+            | Work::Encryption(_)
+            | Work::Embedding(_) => keys::JOBS,
         }
     }
 }
@@ -179,6 +202,7 @@ impl Work {
         let task = match self {
             Self::Import(it) => return Some(&it.database),
             Self::Compaction(it) => return Some(&it.database),
+            Self::Embedding(it) => return Some(&it.database),
             Self::Transition(_) => return None,
             Self::Encryption(database) => return Some(database),
             Self::Backup(task, _) => task,
@@ -221,6 +245,10 @@ impl Work {
             Self::Import(it) => ("import", format!("{}.{}", it.database, it.collection_name)),
             Self::Compaction(it) => (
                 "compaction",
+                format!("{}.{}", it.database, it.collection_name),
+            ),
+            Self::Embedding(it) => (
+                "embedding",
                 format!("{}.{}", it.database, it.collection_name),
             ),
             Self::Encryption(database) => ("encryption", database.clone()),
@@ -301,27 +329,33 @@ impl Catalog {
         self.add_job(&job).await.map(|()| job.id)
     }
 
-    /// Stores a new import job and returns `None`. If `is_same` matches an existing job, returns
+    /// Stores a new job and returns `None`. If `is_same` matches an existing job, returns
     /// that job instead.
     ///
     /// # Errors
     /// As [`Self::add_job`].
-    pub async fn add_import_once(
+    pub async fn add_job_once(
         &self,
         job: &Job,
         is_same: impl Fn(&Job) -> bool,
     ) -> Result<Option<Job>, Failure> {
         for _ in 0..ATTEMPTS_MAX {
-            let (jobs, [revision, _]) = self.list_jobs().await?;
+            let (jobs, [imports, others]) = self.list_jobs().await?;
             if let Some(same) = jobs.into_iter().find(&is_same) {
                 return Ok(Some(same));
             }
-            let txn = Txn::new().expect(keys::IMPORTS, Expect::NoPutAfter(revision));
+            let prefix = job.key_prefix();
+            let revision = if prefix == keys::IMPORTS {
+                imports
+            } else {
+                others
+            };
+            let txn = Txn::new().expect(prefix, Expect::NoPutAfter(revision));
             if let TxnOutcome::Done { .. } = self.store.txn(job.add_to(txn)?).await? {
                 return Ok(None);
             }
         }
-        Err(changed_too_often("the list of imports"))
+        Err(changed_too_often("the list of jobs"))
     }
 
     /// The job of this number.

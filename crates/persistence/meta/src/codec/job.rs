@@ -5,11 +5,11 @@ use holdfast_proto::{
     backup::{self, BackupJob},
     persisted::catalog as pb,
 };
-use holdfast_types::CollectionId;
+use holdfast_types::{CollectionId, FieldId};
 use prost::Message;
 
 use super::{InvalidField, Stored, positive};
-use crate::{Compaction, Import, Job, JobState, MetaError, Work, envelope::Version};
+use crate::{Compaction, Embedding, Import, Job, JobState, MetaError, Work, envelope::Version};
 
 impl Stored for Job {
     type Wire = pb::Job;
@@ -62,7 +62,8 @@ impl Stored for Job {
             | Work::Backup(..)
             | Work::Compaction(_)
             | Work::Transition(_)
-            | Work::Encryption(_) => Version::V1,
+            | Work::Encryption(_)
+            | Work::Embedding(_) => Version::V1,
         }
     }
 
@@ -164,6 +165,21 @@ fn work_to_wire(work: Work) -> pb::Job {
             database,
             ..pb::Job::default()
         },
+        Work::Embedding(Embedding {
+            database,
+            collection_name,
+            collection,
+            field,
+            rows,
+        }) => pb::Job {
+            kind: pb::JobKind::Embedding.into(),
+            database,
+            collection_name,
+            collection: collection.0,
+            field: field.0,
+            rows,
+            ..pb::Job::default()
+        },
         Work::Transition(transition) => pb::Job {
             kind: pb::JobKind::Transition.into(),
             transition: Some(transition),
@@ -204,6 +220,13 @@ fn work_from_wire(wire: pb::Job) -> Result<Work, InvalidField> {
             is_forced: kind == pb::JobKind::ForcedCompaction,
         }),
         pb::JobKind::Encryption => Work::Encryption(wire.database),
+        pb::JobKind::Embedding => Work::Embedding(Embedding {
+            database: wire.database,
+            collection_name: wire.collection_name,
+            collection: collection?,
+            field: FieldId(positive("field", wire.field)?),
+            rows: wire.rows,
+        }),
         pb::JobKind::Transition => {
             let missing = || invalid("transition", &"it is missing");
             Work::Transition(wire.transition.ok_or_else(missing)?)

@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::{FutureExt, StreamExt, TryStreamExt, future::BoxFuture, stream};
+use futures::{StreamExt, TryStreamExt, future::BoxFuture, stream};
 use holdfast_meta::keys;
 use holdfast_types::{
     ChannelId, Code, CollectionId, Failure, Lsn, ManifestVersion, ShardId, Timestamp,
@@ -26,7 +26,7 @@ use crate::{
     history::{Entry, Kind},
     paths::{self, ObjectName},
     store::location,
-    transfer::{Destination, Throttle, copy_lacking},
+    transfer::{Destination, FullSpeed, copy_lacking},
 };
 
 /// How often the state is polled for changes.
@@ -432,13 +432,5 @@ impl Destination for Session<'_> {
             let to = self.second.place(&place);
             Ok(first.copy_to(object, to, &FullSpeed).await?)
         })
-    }
-}
-
-struct FullSpeed;
-
-impl Throttle for FullSpeed {
-    fn acquire(&self, _: u64) -> BoxFuture<'_, ()> {
-        std::future::ready(()).boxed()
     }
 }

@@ -33,7 +33,13 @@ pub(super) fn folder(now: Timestamp) -> String {
 fn is_of_copy(name: &str) -> bool {
     let top = name.split_once('/').map_or(name, |(folder, _)| folder);
     name.starts_with(CATALOG)
-        || [archive::FOLDER, history::FOLDER, "copies"].contains(&top)
+        || [
+            archive::FOLDER,
+            history::FOLDER,
+            crate::models::FOLDER,
+            "copies",
+        ]
+        .contains(&top)
         || paths::FOLDERS.contains(&top)
         || claim::OBJECTS.contains(&name)
         || top.starts_with("second-bucket.")

@@ -31,6 +31,8 @@ pub(super) enum Task {
     Collections,
     /// Copying files whose rows the bucket already has as records.
     Files,
+    /// Copying the local embedding models.
+    Models,
     /// Deleting old objects. A failure here does not mean that data is missing.
     Garbage,
 }
@@ -44,6 +46,7 @@ impl fmt::Display for Task {
             Self::Gap(id) => write!(f, "the archive of channel {id} has a gap there"),
             Self::Collections => f.write_str("collections have not arrived yet"),
             Self::Files => f.write_str("files can't be copied"),
+            Self::Models => f.write_str("local models can't be copied"),
             Self::Garbage => f.write_str("old objects can't be deleted"),
         }
     }

@@ -77,6 +77,8 @@ pub(super) struct State {
     /// Pointers and checkpoints.
     positions: BTreeMap<String, Bytes>,
     channels: BTreeMap<CollectionId, Vec<ChannelId>>,
+    /// The local models of each collection that has any.
+    models: BTreeMap<CollectionId, BTreeSet<crate::Digest>>,
     /// Whether the second bucket had no definitions, and so has no history to continue.
     is_new: bool,
     /// The timestamp of the last change in the history.
@@ -335,11 +337,22 @@ impl State {
             }));
         }
         if let Some(id) = keys::collection_id(key) {
+            self.models.remove(&id);
             match Definition::decode(key, value).ok().flatten() {
-                Some(Definition::Collection(meta)) => self.channels.insert(id, meta.shards),
+                Some(Definition::Collection(meta)) => {
+                    let models = crate::models::needed_by([&*meta.schema]);
+                    self.models
+                        .extend((!models.is_empty()).then_some((id, models)));
+                    self.channels.insert(id, meta.shards)
+                }
                 Some(Definition::Database(_)) | None => self.channels.remove(&id),
             };
         }
+    }
+
+    /// The local models that the collections need.
+    pub(super) fn models(&self) -> BTreeSet<crate::Digest> {
+        self.models.values().flatten().copied().collect()
     }
 
     /// The keys of a complete copy of the definitions.

@@ -11,7 +11,7 @@ use std::{
 
 use parking_lot::Mutex;
 
-use crate::{ObjectPath, archive, paths::FOLDERS};
+use crate::{ObjectPath, archive, models, paths::FOLDERS};
 
 /// Maximum number of folders remembered as durable. When it is reached, all are forgotten, and
 /// synced again when they are next used.
@@ -81,7 +81,7 @@ impl Directories {
     /// Deletes temporary files (`<name>#<digits>`) older than `age`. Returns their number.
     pub(super) fn sweep_staged(&self, now_ms: u64, age: Duration) -> io::Result<usize> {
         let mut swept = 0;
-        let folders = FOLDERS.into_iter().chain([archive::FOLDER]);
+        let folders = FOLDERS.into_iter().chain([archive::FOLDER, models::FOLDER]);
         let mut folders: Vec<PathBuf> = folders.map(|f| self.0.root.join(f)).collect();
         while let Some(folder) = folders.pop() {
             let entries = match fs::read_dir(&folder) {

@@ -16,6 +16,11 @@ impl Store {
         let place = Location::from(name);
         let put = self.objects.put(&place, PutPayload::from(bytes)).await;
         put.map_err(|e| StorageError::of_store("put", &name, e))?;
+        self.sync_above_named(name).await
+    }
+
+    /// Makes the folders above an object durable.
+    pub(crate) async fn sync_above_named(&self, name: &str) -> Result<(), StorageError> {
         if let Backing::Local { directories, .. } = &self.backing {
             let directories = directories.clone();
             let file = name.to_owned();

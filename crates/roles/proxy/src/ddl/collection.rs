@@ -115,7 +115,10 @@ fn has_fields_of(stored: &CollectionSchema, sent: &CollectionSchema) -> bool {
 /// A schema as its client sent it: without the versions that its analyzers were given.
 fn as_sent(stored: &CollectionSchema) -> CollectionSchema {
     let mut schema = stored.clone();
-    schema.fields.iter_mut().for_each(version::hide);
+    for field in &mut schema.fields {
+        version::hide(field);
+        field.set_filled_at(None);
+    }
     schema
 }
 

@@ -2,7 +2,8 @@
 //!
 //! A BM25 or MinHash function is added together with the field that it fills, and dropped with it. A
 //! TextEmbedding function is added to a field that exists, changed and dropped alone: existing
-//! vectors are kept, so the coordinator refuses another model for their field. Each kind refuses the calls of the other, and says which call to use.
+//! vectors are kept, so the coordinator refuses another model for their field. Each kind refuses
+//! the calls of the other, and says which call to use.
 
 use std::sync::Arc;
 
@@ -195,7 +196,7 @@ pub(super) async fn add_with_output(
         return Err(Failure::new(
             Code::Unsupported,
             format!(
-                "function {}: rows that exist would need vectors from the model server, which is not built: add the field (add_collection_field), then the function (add_collection_function), and upsert the rows that should have vectors",
+                "function {}: rows that exist need vectors from the model, so use `holdfast models change`, which embeds them in a job; for vectors in new rows only, add the field (add_collection_field), then the function (add_collection_function)",
                 function.name
             ),
         ));

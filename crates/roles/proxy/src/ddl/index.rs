@@ -11,7 +11,9 @@ use holdfast_proto::{
     },
     status,
 };
-use holdfast_types::{Code, Failure, limits::MAX_NAME_LENGTH, schema::DYNAMIC_FIELD};
+use holdfast_types::{
+    Code, Failure, limits::MAX_NAME_LENGTH, schema::DYNAMIC_FIELD, shadow::Shadow,
+};
 
 use super::change::change;
 use crate::{Proxy, past, resolve, session::Caller};
@@ -154,7 +156,8 @@ impl Selection<'_> {
             name => Some(resolve::field(meta, name)?.id),
         };
         let is_wanted = |index: &&IndexMeta| {
-            (self.index.is_empty() || index.name == self.index)
+            let is_listed = self.index.is_empty() && Shadow::split(&index.name).is_none();
+            (is_listed || index.name == self.index)
                 && (self.field.is_empty()
                     || field.map_or_else(
                         || field_name(meta, index) == self.field,

@@ -115,7 +115,7 @@ pub(crate) async fn start(
     let job = Job::new(id, Work::Import(import), created_ms);
     if key.is_none() {
         proxy.catalog.add_job(&job).await?;
-    } else if let Some(first) = proxy.catalog.add_import_once(&job, has_key).await? {
+    } else if let Some(first) = proxy.catalog.add_job_once(&job, has_key).await? {
         return repeated(&first, &request);
     }
     Ok(started(&job))

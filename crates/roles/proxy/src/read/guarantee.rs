@@ -82,7 +82,13 @@ pub(crate) fn guarantee(
         let named = requested.guarantee_timestamp.max(1);
         return Ok(Guarantee::AtLeast(Timestamp(named)));
     }
-    Ok(guarantee)
+    // Before the end of a backfill, searches of its field would miss rows of any age.
+    let filled = meta.schema.functions.iter();
+    let filled = filled.filter_map(|it| meta.schema.field_by_id(it.output)?.filled_at());
+    Ok(match guarantee {
+        Guarantee::AtLeast(ts) => Guarantee::AtLeast(filled.fold(ts, Timestamp::max)),
+        other => other,
+    })
 }
 
 fn guarantee_at(

@@ -207,13 +207,11 @@ pub(crate) fn vector_field<'a>(
     name: &str,
 ) -> Result<&'a FieldSchema, Failure> {
     if name.is_empty() {
-        let mut vectors = meta.schema.vectors();
-        return match (vectors.next(), vectors.next()) {
-            (Some(only), None) => Ok(only),
-            _ => Err(Failure::invalid(
+        return meta.schema.default_anns_field().ok_or_else(|| {
+            Failure::invalid(
                 "anns_field: multiple anns_fields exist, please specify a anns_field in search_params",
-            )),
-        };
+            )
+        });
     }
     let field = meta.schema.field(name).ok_or_else(|| {
         let remedy = match meta.schema.struct_named(name) {

@@ -1,9 +1,10 @@
 //! Vectors of texts, from a model server: for the rows of a write, and for the queries of a search.
 //!
-//! All vectors arrive before anything is written. So no row is stored without its vector, and a
-//! server that does not answer leaves nothing behind.
+//! All vectors arrive before anything is written. So no text is stored without its vector, and a
+//! server that does not answer leaves nothing behind. An empty or null text gets a null vector if
+//! the field is nullable, and is refused otherwise.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use arrow_array::{Array, ArrayRef, FixedSizeListArray, Float32Array, cast::AsArray};
 use arrow_schema::DataType as Arrow;
@@ -24,6 +25,8 @@ use crate::{
 
 /// Copies of a vector that are in memory while a column is built from them.
 const COPIES: u64 = 2;
+/// How long a job waits out the rate limit of a model server without getting an answer.
+pub(crate) const JOB_WAIT_MAX: Duration = Duration::from_secs(3_600);
 
 /// Whether a write has whole rows or only some fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -145,10 +148,11 @@ pub(crate) async fn check_function(
     Ok(())
 }
 
-/// Adds the columns that TextEmbedding functions fill. The reservation is for their memory.
+/// Adds the columns that TextEmbedding functions fill, unless `given` has them. The reservation is for
+/// their memory.
 ///
 /// # Errors
-/// Those of the model server; `InvalidArgument`: a text is empty; `QuotaExceeded`.
+/// Those of the model server; `InvalidArgument`: a required text is empty; `QuotaExceeded`.
 pub(crate) async fn add_vectors(
     proxy: &Proxy,
     schema: &CollectionSchema,
@@ -159,6 +163,7 @@ pub(crate) async fn add_vectors(
     let mut memory = proxy.budget.charge(MemoryKind::Incoming, 0);
     for function in schema.functions_of(FunctionKind::TextEmbedding) {
         let texts = match (given.column(function.input), extent) {
+            _ if given.column(function.output).is_some() => continue,
             (Some(texts), _) => Arc::clone(texts),
             (None, Extent::Fields) => continue,
             (None, Extent::Rows) => absent_column(input(schema, function)?, given.rows)?,
@@ -179,7 +184,9 @@ pub(crate) async fn add_vectors(
         };
 
         let name = function.name.clone();
-        let distinct = proxy.pool.run(move || Distinct::of(&texts, &name));
+        let distinct = proxy
+            .pool
+            .run(move || Distinct::of(&texts, &name, output.nullable));
         let Distinct { texts, places } = distinct.await??;
         let (vectors, places) = match &effort {
             Effort::Whole => {
@@ -193,11 +200,14 @@ pub(crate) async fn add_vectors(
             // These rows are not sent, so any vector will do.
             Effort::Check => {
                 let zeros = vec![0.0; output.dim.unwrap_or(0) as usize];
-                (vec![zeros], vec![0; places.len()])
+                (vec![zeros], vec![Some(0); places.len()])
             }
         };
         drop(waiting);
-        let column = proxy.pool.run(move || column(&output, &vectors, &places));
+        let column = proxy.pool.run(move || {
+            let of_rows = places.iter().map(|place| Some(&**vectors.get((*place)?)?));
+            column(&output, of_rows)
+        });
         given.add(function.output, column.await??)?;
         reserved.resize(column_bytes);
         memory.merge(reserved);
@@ -230,7 +240,7 @@ pub(crate) async fn queries(
     Ok((vectors, memory))
 }
 
-fn reserve(proxy: &Proxy, kind: MemoryKind, bytes: u64) -> Result<Reservation, Failure> {
+pub(super) fn reserve(proxy: &Proxy, kind: MemoryKind, bytes: u64) -> Result<Reservation, Failure> {
     let reserved = proxy.budget.try_reserve(kind, bytes);
     reserved.map_err(|over| {
         over.to_failure()
@@ -258,16 +268,19 @@ async fn vectors(
     vectors.await.map_err(|failure| within(function, failure))
 }
 
-fn model(schema: &CollectionSchema, function: &FunctionSchema) -> Result<EmbeddingModel, Failure> {
+pub(super) fn model(
+    schema: &CollectionSchema,
+    function: &FunctionSchema,
+) -> Result<EmbeddingModel, Failure> {
     let dim = output(schema, function)?.dim.unwrap_or(0) as usize;
     EmbeddingModel::of(&function.params, dim).map_err(|failure| within(function, failure))
 }
 
-fn within(function: &FunctionSchema, failure: Failure) -> Failure {
+pub(super) fn within(function: &FunctionSchema, failure: Failure) -> Failure {
     failure.within(format_args!("function {}", function.name))
 }
 
-fn input<'s>(
+pub(crate) fn input<'s>(
     schema: &'s CollectionSchema,
     function: &FunctionSchema,
 ) -> Result<&'s FieldSchema, Failure> {
@@ -275,7 +288,7 @@ fn input<'s>(
     field.ok_or_else(|| Failure::internal(format!("function {} has no input", function.name)))
 }
 
-fn output<'s>(
+pub(crate) fn output<'s>(
     schema: &'s CollectionSchema,
     function: &FunctionSchema,
 ) -> Result<&'s FieldSchema, Failure> {
@@ -287,12 +300,12 @@ fn output<'s>(
 #[derive(Debug, PartialEq)]
 struct Distinct {
     texts: Vec<String>,
-    /// For each row, the index of its text.
-    places: Vec<usize>,
+    /// For each row, the index of its text. `None` if that is empty or null.
+    places: Vec<Option<usize>>,
 }
 
 impl Distinct {
-    fn of(column: &ArrayRef, function: &str) -> Result<Self, Failure> {
+    fn of(column: &ArrayRef, function: &str, may_be_empty: bool) -> Result<Self, Failure> {
         let column = column.as_string_opt::<i32>();
         let column = column.ok_or_else(|| Failure::internal("a text field without texts"))?;
         let mut known: HashMap<&str, usize> = HashMap::new();
@@ -300,10 +313,14 @@ impl Distinct {
         let mut places = Vec::with_capacity(column.len());
         for (row, text) in column.iter().enumerate() {
             let text = text.filter(|text| !text.is_empty());
-            let text = text.ok_or_else(|| empty(function, "row", row))?;
-            places.push(*known.entry(text).or_insert_with(|| {
-                texts.push(text.to_owned());
-                texts.len() - 1
+            if text.is_none() && !may_be_empty {
+                return Err(empty(function, "row", row));
+            }
+            places.push(text.map(|text| {
+                *known.entry(text).or_insert_with(|| {
+                    texts.push(text.to_owned());
+                    texts.len() - 1
+                })
             }));
         }
         Ok(Self { texts, places })
@@ -316,11 +333,10 @@ fn empty(function: &str, what: &str, number: usize) -> Failure {
     ))
 }
 
-/// The vectors at these indexes, as a column of the field.
-fn column(
+/// The vectors of some rows, as a column of the field.
+pub(super) fn column<'v>(
     field: &FieldSchema,
-    vectors: &[Vec<f32>],
-    places: &[usize],
+    vectors: impl ExactSizeIterator<Item = Option<&'v [f32]>>,
 ) -> Result<ArrayRef, Failure> {
     let defect = |problem: &str| {
         Failure::internal(format!(
@@ -331,15 +347,19 @@ fn column(
     let Arrow::FixedSizeList(item, dim) = columns::arrow_type(field) else {
         return Err(defect("it is no vector field"));
     };
-    let mut numbers = Vec::with_capacity(places.len() * field.dim.unwrap_or(0) as usize);
-    for place in places {
-        let vector = vectors
-            .get(*place)
-            .ok_or_else(|| defect("one is missing"))?;
-        numbers.extend_from_slice(vector);
+    let width = field.dim.unwrap_or(0) as usize;
+    let mut numbers = Vec::with_capacity(vectors.len() * width);
+    let mut present = Vec::with_capacity(vectors.len());
+    for vector in vectors {
+        present.push(vector.is_some());
+        match vector {
+            Some(vector) => numbers.extend_from_slice(vector),
+            None => numbers.resize(numbers.len() + width, 0.0),
+        }
     }
+    let nulls = present.contains(&false).then(|| present.into());
     let numbers = Arc::new(Float32Array::from(numbers));
-    let column = FixedSizeListArray::try_new(item, dim, numbers, None);
+    let column = FixedSizeListArray::try_new(item, dim, numbers, nulls);
     Ok(Arc::new(column.map_err(|e| defect(&e.to_string()))?))
 }
 
@@ -353,11 +373,14 @@ mod tests {
     fn equal_texts_are_sent_once() {
         let column = |texts: Vec<Option<&str>>| -> ArrayRef { Arc::new(StringArray::from(texts)) };
         let texts = column(vec![Some("a"), Some("b"), Some("a")]);
-        let distinct = Distinct::of(&texts, "f").unwrap();
+        let distinct = Distinct::of(&texts, "f", false).unwrap();
         assert_eq!(distinct.texts, ["a", "b"]);
-        assert_eq!(distinct.places, [0, 1, 0]);
+        assert_eq!(distinct.places, [Some(0), Some(1), Some(0)]);
         for missing in [Some(""), None] {
-            let refused = Distinct::of(&column(vec![Some("a"), missing]), "f").unwrap_err();
+            let texts = column(vec![Some("a"), missing]);
+            let allowed = Distinct::of(&texts, "f", true).unwrap();
+            assert_eq!(allowed.places, [Some(0), None]);
+            let refused = Distinct::of(&texts, "f", false).unwrap_err();
             assert!(refused.message.contains("row 1 has none"), "{refused}");
         }
     }

@@ -301,7 +301,8 @@ impl<'w> Writer<'w> {
             first_key: self.first_key.load(Relaxed),
             found,
         };
-        key.check(self.proxy.streams.write_once(request, receipt).await?)
+        let write = |request| self.proxy.streams.write_once(request, receipt);
+        key.check(send::with_new_vectors(self.proxy, request, write).await?)
     }
 }
 

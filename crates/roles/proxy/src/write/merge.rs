@@ -78,7 +78,10 @@ pub(crate) fn merge(
             changes.given.column(field.id),
             inserted,
             schema.function_of(field.id),
-        ) {
+        ) && !schema
+            .field_by_id(function.input)
+            .is_some_and(|text| text.nullable && text.default.is_none())
+        {
             return Err(Failure::invalid(format!(
                 "no row has the key {}, so it is inserted and needs the text that function {} reads",
                 changes.keys.get(row),

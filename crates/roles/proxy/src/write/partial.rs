@@ -36,8 +36,9 @@ use crate::{
     resolve::{self, DEFAULT_PARTITION},
     write::{
         arrays::ArrayOp,
+        embedding::{self, Extent},
         idempotency::{Writer, Written},
-        insert::mutation_result,
+        insert::{Effort, mutation_result},
         merge::{Changes, MergedRows, merge},
         request::check_all_loaded,
         row_router::{RowRouter, channels, delete_parts},
@@ -50,6 +51,7 @@ use crate::{
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(64));
 
 /// A partial upsert that was checked.
+#[derive(Clone)]
 pub(crate) struct PartialUpsert {
     pub(crate) given: RequestColumns,
     /// The keys of `given`, each once.
@@ -230,7 +232,8 @@ fn stored_fields(meta: &CollectionMeta, partial: &PartialUpsert) -> Vec<FieldId>
     if partial.has_whole_rows {
         return vec![meta.schema.client_primary().id];
     }
-    let fields = meta.schema.visible_fields().map(|f| f.id);
+    let fields = meta.schema.fields.iter().filter(|f| !f.is_stored_key());
+    let fields = fields.map(|f| f.id);
     fields.filter(|id| !meta.schema.is_computed(*id)).collect()
 }
 
@@ -329,6 +332,7 @@ async fn write(
     partial: &Arc<PartialUpsert>,
     mut step: Step,
 ) -> Result<Outcome, Failure> {
+    let mut partial = Arc::clone(partial);
     let mut tries = 0;
     loop {
         let attempt = match step {
@@ -358,7 +362,18 @@ async fn write(
         tokio::time::sleep(BACKOFF.pause_after(tries)).await;
         // A field that was added meanwhile is a conflict too.
         let current = proxy.snapshot().collection(meta.id).cloned();
-        step = next_step(proxy, current.as_ref().unwrap_or(meta), writer, partial).await?;
+        let current = current.as_ref().unwrap_or(meta);
+        // Without this, a new text would keep the vector that a new function has given the old text.
+        let extent = if partial.has_whole_rows {
+            Extent::Rows
+        } else {
+            Extent::Fields
+        };
+        let given = partial.given.clone();
+        let embedded = embedding::add_vectors(proxy, &current.schema, given, extent, Effort::Whole);
+        let (given, _vectors) = Box::pin(embedded).await?;
+        Arc::make_mut(&mut partial).given = given;
+        step = next_step(proxy, current, writer, &partial).await?;
     }
 }
 

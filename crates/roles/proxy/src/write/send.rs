@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
-use holdfast_meta::CollectionMeta;
+use holdfast_meta::{CollectionMeta, collection_not_found};
 use holdfast_node_api::write::{ResolvedName, WritePart, WriteRequest};
 use holdfast_runtime::trace_context::child_span;
 use holdfast_types::{ChannelId, Code, Failure, Timestamp};
 use tracing::Instrument;
 
-use crate::Proxy;
+use crate::{Proxy, write::missing_vectors::Embedded};
 
 /// Makes the changes durable and visible. Returns the timestamp as of which all of them are
 /// visible.
@@ -66,9 +66,35 @@ pub(super) fn write_request(
 
 /// Sends a request to the owner of its channel, and returns the timestamp of the write.
 pub(super) async fn write(proxy: &Proxy, request: WriteRequest) -> Result<Timestamp, Failure> {
-    let writing = proxy.streams.write(request);
+    let writing = with_new_vectors(proxy, request, |request| proxy.streams.write(request));
     let ack = writing.instrument(child_span("stream-node: write")).await?;
     Ok(ack.ts)
+}
+
+/// Calls `send`. If the owner refuses the rows because the collection has got a TextEmbedding function
+/// since they were prepared, sends them again with its vectors.
+pub(super) async fn with_new_vectors<T, F: Future<Output = Result<T, Failure>>>(
+    proxy: &Proxy,
+    request: WriteRequest,
+    send: impl Fn(WriteRequest) -> F,
+) -> Result<T, Failure> {
+    if request.parts.iter().all(|part| part.rows.is_none()) {
+        return send(request).await;
+    }
+    match send(request.clone()).await {
+        Err(refusal) if refusal.code == Code::SchemaMismatch => {}
+        sent => return sent,
+    }
+    let again = async {
+        let meta = proxy.catalog.latest(request.collection).await?;
+        let meta = meta.ok_or_else(|| collection_not_found(request.collection))?;
+        let patience = proxy.models.patience();
+        let parts = Embedded::default()
+            .add_to(proxy, &meta.schema, request.parts, patience)
+            .await?;
+        send(WriteRequest { parts, ..request }).await
+    };
+    Box::pin(again).await
 }
 
 /// The parts of a write for each of its channels.

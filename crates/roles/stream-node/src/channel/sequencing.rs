@@ -165,8 +165,8 @@ impl Channel {
         }
         if let Some(since) = write.unchanged_since {
             self.check_unchanged(sequencer, &write.prepared, since)?;
-            self.check_has_all_fields(&write.prepared.record)?;
         }
+        self.check_has_fields(&write.prepared.record, write.unchanged_since.is_some())?;
         let ts = self.node.hlc.next();
         if sequencer.recent.is_tracking() {
             for key in write.prepared.written_keys().flat_map(PkList::iter) {
@@ -225,20 +225,30 @@ impl Channel {
         ))
     }
 
-    /// Refuses rows that were read and merged by a process that had not heard of a new field. They
-    /// would erase its values.
-    fn check_has_all_fields(&self, record: &Record) -> Result<(), Failure> {
+    /// Refuses the rows of a process that has not heard of a new field. If they were read and merged, they
+    /// would erase its values. If a model fills the field, no search would find them.
+    fn check_has_fields(&self, record: &Record, is_merged: bool) -> Result<(), Failure> {
         let rows = record.parts().iter().find_map(|part| part.rows.as_ref());
         let (Record::Write(write), Some(rows)) = (record, rows) else {
             return Ok(());
         };
         let snapshot = self.node.components.catalog.snapshot();
-        let schema = &snapshot.require_collection(write.collection)?.schema;
-        let mut stored = schema.fields.iter().filter(|f| !schema.is_computed(f.id));
-        match stored.find(|field| columns::column(rows, field.id).is_none()) {
+        let schema = match snapshot.require_collection(write.collection) {
+            Ok(meta) => &meta.schema,
+            Err(dropped) if is_merged => return Err(dropped),
+            Err(_) => return Ok(()),
+        };
+        let mut needed = schema.fields.iter().filter(|field| {
+            schema.embedding_of(field.id).is_some() || (is_merged && !schema.is_computed(field.id))
+        });
+        match needed.find(|field| columns::column(rows, field.id).is_none()) {
             None => Ok(()),
             Some(field) => Err(Failure::new(
-                Code::Conflict,
+                if is_merged {
+                    Code::Conflict
+                } else {
+                    Code::SchemaMismatch
+                },
                 format!("field {} was added at the same time; try again", field.name),
             )),
         }

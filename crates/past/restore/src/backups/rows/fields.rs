@@ -58,14 +58,28 @@ impl FieldMap {
         let is_same = |was: &FieldSchema, is: &FieldSchema| {
             was.name == is.name && (was.id == is.id || !are_related(then, today))
         };
-        let earlier = |is: &FieldSchema| stored(old).find(|was| is_same(was, is));
+        // A switch of models exchanges the names of fields, so vectors are matched by their model and text.
+        let has_same_vectors = |was: &FieldSchema, is: &FieldSchema| {
+            let (before, now) = old.embedding_of(was.id).zip(new.embedding_of(is.id))?;
+            let texts = old
+                .field_by_id(before.input)
+                .zip(new.field_by_id(now.input))?;
+            Some(before.model() == now.model() && was.dim == is.dim && is_same(texts.0, texts.1))
+        };
+        let earlier = |is: &FieldSchema| {
+            let by_model = stored(old).find(|was| has_same_vectors(was, is) == Some(true));
+            by_model.or_else(|| stored(old).find(|was| is_same(was, is)))
+        };
         let mut shared = Vec::new();
         for is in stored(new) {
             let mut siblings = is.parent.into_iter().flat_map(|id| new.fields_of(id));
-            let may_be_absent = (is.nullable || is.default.is_some())
-                && new.function_of(is.id).is_none()
-                && siblings.all(|sibling| earlier(sibling).is_none());
+            let has_default = is.default.is_some() && new.function_of(is.id).is_none();
+            let may_be_absent =
+                (is.nullable || has_default) && siblings.all(|sibling| earlier(sibling).is_none());
+            // The writer embeds the texts of rows whose vectors are null.
+            let can_be_embedded = is.nullable && new.embedding_of(is.id).is_some();
             match earlier(is) {
+                Some(was) if can_be_embedded && has_same_vectors(was, is) != Some(true) => {}
                 Some(was) if old.has_another_model(was.id, new, is.id) => {
                     return Err(refused(&format!(
                         "another embedding model for field {}",
@@ -79,7 +93,12 @@ impl FieldMap {
                 None => return Err(refused(&format!("the required field {}", is.name))),
             }
         }
-        let dropped = stored(old).filter(|was| shared.iter().all(|(id, _)| *id != was.id));
+        let is_embedded_again = |was: &FieldSchema| {
+            let today = new.field(&was.name);
+            was.is_shadow() || today.is_some_and(|is| new.embedding_of(is.id).is_some())
+        };
+        let dropped = stored(old)
+            .filter(|was| shared.iter().all(|(id, _)| *id != was.id) && !is_embedded_again(was));
         Ok(Self {
             today: Arc::clone(&today.schema),
             dropped: dropped.map(|was| was.name.clone()).collect(),
@@ -130,7 +149,8 @@ impl FieldMap {
 
     /// Builds rows of the current schema. Each entry of `rows` is an index into `old`, and one into
     /// `new` if the row still exists. An existing row keeps its values of fields that were added
-    /// later; other rows get the default or null.
+    /// later; other rows get the default or null. Vectors that the earlier rows lack are null, because
+    /// today's may be those of another text.
     pub(super) fn convert(
         &self,
         old: &RecordBatch,
@@ -149,6 +169,9 @@ impl FieldMap {
             let default = || default_column(field, 1);
             let picked = match self.earlier(field.id) {
                 Some(was) => interleave(&[&**column(old, was)?], &of_old),
+                None if schema.embedding_of(field.id).is_some() => {
+                    Ok(default_column(field, rows.len()))
+                }
                 None => interleave(&[&**column(new, field.id)?, &*default()], &of_new),
             };
             values.insert(field.id, picked.map_err(failed)?);

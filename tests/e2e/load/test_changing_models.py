@@ -1,0 +1,230 @@
+"""A change of the embedding model meets crashes, late writes, restores, imports and other kinds of collection."""
+
+import json
+import shutil
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+
+import pytest
+from backups import moment
+from embedding_server import create, embedding, vector
+from embedding_server import models as models
+from model_change import calls as calls
+from model_change import create_texts, rows_of, stored, text_of
+from model_change import session as session
+from model_hub import hub as hub
+from pymilvus import DataType, Function, FunctionType, MilvusClient, MilvusException
+from second_bucket import LOCATION, bootstrap, wait_for_second
+from server import run_holdfast, wait_until
+from shell import Shell
+from shell import write as write
+
+pytestmark = [pytest.mark.process, pytest.mark.slow, pytest.mark.timeout(240)]
+
+CHANGE = ("models", "change", "notes", "--model", "digits")
+
+
+def searched(shell) -> list[str]:
+    return [it["model"] for it in shell("models", "status", "notes") if it["role"] == "searched"]
+
+
+def texts(keys) -> dict[int, str]:
+    return {key: text_of(key) for key in keys}
+
+
+def test_no_search_fails_or_misses_its_row_during_a_change(session):
+    shell, client = session
+    create_texts(client, "notes", range(1500))
+    with ThreadPoolExecutor() as pool:
+        changing = pool.submit(lambda: [shell(*CHANGE), shell("models", "switch", "notes"), shell(*CHANGE)])
+        key = 0
+        while not changing.done():
+            key = (key + 97) % 1500
+            [[hit]] = client.search("notes", [text_of(key)], limit=1, consistency_level="Bounded")
+            assert (hit["id"], hit["distance"]) == (key, 0)
+        changing.result()
+    assert stored(client, "notes", "digits") == texts(range(1500))
+
+
+@pytest.mark.parametrize("kind", ["insert", "partial"])
+def test_a_write_from_before_the_change_gets_the_new_vector(session, calls, kind):
+    shell, client = session
+    create_texts(client, "notes", range(10))
+    calls.hold("vowels", "late 77")
+    row = [{"id": 3, "text": "late 77"}]
+    with ThreadPoolExecutor() as pool:
+        if kind == "insert":
+            writing = pool.submit(client.insert, "notes", row)
+        else:
+            writing = pool.submit(client.upsert, "notes", row, partial_update=True)
+        assert calls.is_held.wait(60)
+        shell(*CHANGE)
+        calls.go_on.set()
+        writing.result()
+    assert stored(client, "notes", "digits") == texts(range(10)) | {3: "late 77"}
+    assert calls.texts["vowels"]["late 77"] == 1
+
+
+def test_a_change_goes_on_after_a_crash_and_in_a_restored_server(session, calls, start_server, models, tmp_path):
+    shell, client = session
+    create_texts(client, "notes", range(1200))
+    calls.hold("digits", text_of(600))
+    with ThreadPoolExecutor() as pool:
+        changing = pool.submit(run_holdfast, *CHANGE, "--server", shell.server.grpc_address, timeout=120)
+        assert calls.is_held.wait(60)
+        [_, new] = shell("models", "status", "notes")
+        assert (new["missing_rows"], new["percent"], new["will_switch"]) == (1200 - 512, 42, True)
+        shell("backup", "create", tmp_path / "backups/halfway")
+        shell.server.kill9()
+        assert "the job goes on" in changing.result().stderr
+    calls.go_on.set()
+    shell.server.start()
+    wait_until("the restarted server switches", lambda: searched(shell) == ["digits"], 60)
+    assert calls.texts["digits"][text_of(0)] == 1
+
+    other = Shell(start_server(env={"HOLDFAST_MODELS__OPENAI_URL": f"{models.url}/v1"}, data_dir=tmp_path / "other"))
+    other("restore", "cluster", "--from", tmp_path / "backups/halfway")
+    wait_until("the restored server switches", lambda: searched(other) == ["digits"], 120)
+    for server in (shell.server, other.server):
+        with closing(MilvusClient(server.uri)) as reader:
+            assert stored(reader, "notes", "digits") == texts(range(1200))
+
+
+def test_a_cancelled_or_failed_job_leaves_searches_alone_and_keeps_its_vectors(session, calls, models):
+    shell, client = session
+    create_texts(client, "notes", range(1200))
+    calls.hold("digits", text_of(600))
+    with ThreadPoolExecutor() as pool:
+        changing = pool.submit(shell.refused, *CHANGE)
+        assert calls.is_held.wait(60)
+        shell("jobs", "cancel", shell("models", "status", "notes")[1]["job"])
+        assert "holdfast models discard" in changing.result()
+    calls.go_on.set()
+    shell.server.restart()
+    [_, new] = shell("models", "status", "notes")
+    assert (new["job"], new["will_switch"], new["missing_rows"]) == (None, False, 1200 - 512)
+    assert "second model already" in shell.refused("models", "change", "notes", "--model", "third")
+
+    models.refuses = lambda asked: "too long" if text_of(1100) in asked else None
+    assert "too long" in shell.refused(*CHANGE)
+    assert searched(shell) == ["vowels"]
+    models.refuses = lambda _asked: None
+    shell(*CHANGE)
+    assert searched(shell) == ["digits"]
+    assert calls.texts["digits"][text_of(0)] == 1
+
+
+def test_a_collection_gets_embeddings_and_its_searches_keep_their_field(session):
+    shell, client = session
+    schema = client.create_schema()
+    schema.add_field("id", DataType.INT64, is_primary=True, auto_id=True)
+    schema.add_field("text", DataType.VARCHAR, max_length=100, enable_analyzer=True, nullable=True)
+    schema.add_field("terms", DataType.SPARSE_FLOAT_VECTOR)
+    schema.add_function(Function("words", FunctionType.BM25, ["text"], ["terms"]))
+    index = client.prepare_index_params()
+    index.add_index("terms", index_type="SPARSE_INVERTED_INDEX", metric_type="BM25")
+    client.create_collection("notes", schema=schema, index_params=index, consistency_level="Strong")
+    client.create_partition("notes", "extra")
+    keys = list(client.insert("notes", [{"text": "one 1"}, {"text": ""}, {"text": None}])["ids"])
+    keys += client.insert("notes", [{"text": "two 2"}], partition_name="extra")["ids"]
+
+    assert "--text" in shell.refused(*CHANGE)
+    assert "name a new field" in shell.refused(*CHANGE, "--text", "text", "--field", "terms")
+    shell(*CHANGE, "--text", "text")
+    keys += client.insert("notes", [{"text": None}, {"text": "three 3"}])["ids"]
+    rows = client.query("notes", "id >= 0", output_fields=["text", "text_embedding"])
+    assert [row["id"] for row in rows] == keys
+    for row in rows:
+        assert row["text_embedding"] == (vector(row["text"], "digits") if row["text"] else None)
+    assert [row["id"] for row in client.query("notes", "id >= 0", partition_names=["extra"])] == [keys[3]]
+    assert [hit["id"] for hit in client.search("notes", ["two"])[0]] == [keys[3]]
+    assert client.search("notes", ["3"], anns_field="text_embedding", limit=1)[0][0]["id"] == keys[5]
+    with closing(MilvusClient(shell.server.uri)) as other:
+        other.release_collection("notes")
+    assert "not loaded" in shell.refused("models", "change", "notes", "--model", "vowels")
+
+
+def test_namespaces_change_together_and_one_is_restored_from_before(session, write, tmp_path):
+    shell, client = session
+    for tenant, keys in (("acme", range(5)), ("globex", range(3, 9))):
+        table = write("\n".join(json.dumps(row) for row in rows_of(keys)), "jsonl")
+        shell("import", table, "--collection", "notes", "--namespace", tenant, "--embed", "text", "--model", "vowels")
+    shell("backup", "create", tmp_path / "backups/before")
+    before = moment()
+    shell(*CHANGE)
+    shell("models", "discard", "notes")
+    shell("drop", "notes", "--namespace", "acme")
+    shell("restore", "namespace", "notes", "--namespace", "acme", "--at", before)
+    shell("delete", "notes", "--namespace", "globex", "--filter", "id > 4")
+    shell("restore", "namespace", "notes", "--namespace", "globex", "--from", tmp_path / "backups/before")
+    for tenant, keys in (("acme", range(5)), ("globex", range(3, 9))):
+        assert stored(client, "notes", "digits", "text_embedding", namespace=tenant) == texts(keys)
+
+
+def test_an_undo_an_export_and_a_copy_have_the_model_that_searches_use(session, tmp_path):
+    shell, client = session
+    create_texts(client, "notes", range(20), num_shards=2)
+    client.delete("notes", filter="id < 5")
+    [delete] = [it["delete_id"] for it in shell("history", "notes")["history"]["events"] if it.get("delete_id")]
+    shell(*CHANGE)
+    shell("restore", "rows", "notes", "--undo-delete", delete)
+    assert stored(client, "notes", "digits") == texts(range(20))
+    shell("export", "notes", "--to", tmp_path / "notes.parquet")
+    shell("import", tmp_path / "notes.parquet", "--collection", "imported")
+    shell("copy", "--collection", "notes", "--as", "copied")
+    for name in ("imported", "copied"):
+        assert stored(client, name, "digits") == texts(range(20))
+    shell("models", "switch", "notes")
+    assert stored(client, "notes", "vowels") == texts(range(20))
+
+
+def test_clients_cannot_break_a_shadow_field(session):
+    shell, client = session
+    create(client, "notes", embedding())
+    client.insert("notes", rows_of(range(5)))
+    client.release_collection("notes")
+    client.load_collection("notes", load_fields=["id", "text", "vector"])
+    shell(*CHANGE, "--no-switch")
+    for refused in (
+        lambda: client.drop_collection_function("notes", "dense@new"),
+        lambda: client.drop_collection_field("notes", "vector@new"),
+        lambda: client.alter_collection_function("notes", "dense", embedding(model_name="digits")),
+    ):
+        with pytest.raises(MilvusException):
+            refused()
+    shell("models", "switch", "notes")
+    client.load_collection("notes", load_fields=["id", "text", "vector"])
+    assert client.search("notes", [text_of(2)], anns_field="vector", limit=1)[0][0]["id"] == 2
+
+
+def test_a_second_bucket_has_the_local_model_even_if_only_a_folder_had_it(start_server, hub, write, name, tmp_path):
+    second = tmp_path / "second"
+    first = Shell(start_server(env=hub.env))
+    first("import", write("id,text\n1,cat\n2,car\n"), "--embed", "text")
+    hits = first("search", name, "kitten")
+    first.server.stop()
+    # Earlier releases left the model out of the store.
+    shutil.rmtree(first.server.data_dir / "objects/models")
+    server = start_server(env=hub.env | {LOCATION: str(second)}, data_dir=first.server.data_dir)
+    wait_until("the second bucket has the model", lambda: [it for it in second.glob("models/*") if "#" not in it.name])
+    wait_for_second([server], second)
+    server.stop()
+    assert bootstrap(second, tmp_path / "new").returncode == 0
+    offline = Shell(start_server(env=hub.env | {"HF_HUB_OFFLINE": "1"}, data_dir=tmp_path / "new"))
+    assert offline("search", name, "kitten") == hits
+
+
+def test_a_backup_shares_verifies_and_misses_its_model(start_server, hub, write, name, tmp_path):
+    shell, backups = Shell(start_server(env=hub.env)), tmp_path / "backups"
+    shell("import", write("id,text\n1,cat\n2,car\n"), "--embed", "text")
+    [model] = [it for it in (shell.server.data_dir / "objects/models").iterdir() if it.is_file()]
+    for backup in ("one", "two"):
+        shell("backup", "create", backups / backup)
+    shell("backup", "delete", backups / "one")
+    shell("backup", "verify", backups / "two")
+    [copy] = backups.glob(f"objects/*/{model.name}")
+    copy.unlink()
+    done = run_holdfast("backup", "verify", str(backups / "two"), "--server", shell.server.grpc_address)
+    assert (done.returncode, "its local model" in done.stdout + done.stderr) == (1, True)
+    shell("restore", "collection", name, "--from", backups / "two", "--as", "rows")
+    assert len(shell("query", "rows")) == 2
