@@ -161,7 +161,7 @@ def test_namespaces_change_together_and_one_is_restored_from_before(session, wri
         assert stored(client, "notes", "digits", "text_embedding", namespace=tenant) == texts(keys)
 
 
-def test_an_undo_an_export_and_a_copy_have_the_model_that_searches_use(session, tmp_path):
+def test_an_undo_and_an_export_have_the_model_that_searches_use(session, tmp_path):
     shell, client = session
     create_texts(client, "notes", range(20), num_shards=2)
     client.delete("notes", filter="id < 5")
@@ -171,11 +171,45 @@ def test_an_undo_an_export_and_a_copy_have_the_model_that_searches_use(session, 
     assert stored(client, "notes", "digits") == texts(range(20))
     shell("export", "notes", "--to", tmp_path / "notes.parquet")
     shell("import", tmp_path / "notes.parquet", "--collection", "imported")
-    shell("copy", "--collection", "notes", "--as", "copied")
-    for name in ("imported", "copied"):
-        assert stored(client, name, "digits") == texts(range(20))
+    assert stored(client, "imported", "digits") == texts(range(20))
     shell("models", "switch", "notes")
     assert stored(client, "notes", "vowels") == texts(range(20))
+
+
+def test_a_copy_has_one_model(session, start_server, models, tmp_path):
+    shell, client = session
+    create_texts(client, "notes", range(20))
+    shell(*CHANGE)
+    target = Shell(start_server(env={"HOLDFAST_MODELS__OPENAI_URL": f"{models.url}/v1"}, data_dir=tmp_path / "target"))
+    with closing(MilvusClient(target.server.uri)) as copied:
+        # A target that takes no writes interrupts the copy.
+        copied.alter_database_properties("default", {"database.force.deny.writing": "true"})
+        target.refused("copy", "--from", shell.server.uri)
+        copied.drop_database_properties("default", ["database.force.deny.writing"])
+        shell("models", "switch", "notes")
+        done = run_holdfast("copy", "--from", shell.server.uri, "--server", target.server.grpc_address)
+        assert (done.returncode, "has changed its embedding model" in done.stdout + done.stderr) == (1, True)
+        copied.drop_collection("notes")
+        target("copy", "--from", shell.server.uri)
+        assert stored(copied, "notes", "vowels") == texts(range(20))
+
+
+def test_a_change_needs_the_privilege_to_change_functions(start_server, models, tmp_path):
+    logins = {"HOLDFAST_AUTH__ENABLED": "true", "HOLDFAST_AUTH__ROOT_PASSWORD": "Secret-123"}
+    shell = Shell(start_server(env=logins | {"HOLDFAST_MODELS__OPENAI_URL": f"{models.url}/v1"}))
+    with closing(MilvusClient(shell.server.uri, token="root:Secret-123")) as root:
+        create_texts(root, "notes", range(5))
+        root.create_user("app", "Secret-456")
+        root.create_role("app")
+        root.grant_role("app", "app")
+        root.grant_privilege_v2("app", "CollectionReadOnly", "notes")
+        (tmp_path / "token").write_text("app:Secret-456")
+        login = ("--token-file", tmp_path / "token")
+        assert [it["model"] for it in shell("models", "status", "notes", *login)] == ["vowels"]
+        for command in (CHANGE, ("models", "switch", "notes"), ("models", "discard", "notes")):
+            assert "CreateCollection" in shell.refused(*command, *login)
+        root.grant_privilege_v2("app", "CreateCollection", "*")
+        assert shell(*CHANGE, *login)[0]["model"] == "digits"
 
 
 def test_clients_cannot_break_a_shadow_field(session):

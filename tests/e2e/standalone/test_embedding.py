@@ -140,7 +140,7 @@ def test_a_field_never_gets_the_vectors_of_a_second_model(served):
     client.insert("c", [{"id": 1, "text": "aaa"}])
     then = moment()
     for other in (embedding(model_name="other"), embedding(ingestion_prompt="oo "), tei()):
-        with refused(PARAMETER, 'one model .*"vowels".* add a new field'):
+        with refused(PARAMETER, 'one model .*"vowels".*holdfast models change'):
             client.alter_collection_function("c", "dense", other)
     client.drop_collection_function("c", "dense")
     with refused(PARAMETER, "add a new field"):

@@ -15,24 +15,39 @@ const DECIDING_PARAMS: [&str; 5] = [
     "max_tokens",
 ];
 
+/// Describes the model that these parameters of a TextEmbedding function choose. Two functions have the same
+/// description if they give a text the same vector, whatever their addresses, batch sizes and search prompts are.
+#[must_use]
+pub fn describe_model(params: &[(String, String)]) -> String {
+    let param = |key: &str| find_param(params, key).filter(|value| !value.is_empty());
+    let provider = param("provider").map(|it| it.trim().to_ascii_lowercase());
+    let mut parts = vec![format!("provider {}", provider.unwrap_or_default())];
+    for key in DECIDING_PARAMS {
+        // The files of a local model decide its vectors, and not the name of their folder.
+        let is_superseded = key == "model_name" && param("model_hash").is_some();
+        let value = param(key).filter(|_| !is_superseded);
+        parts.extend(value.map(|value| format!("{key} {value:?}")));
+    }
+    parts.join(", ")
+}
+
+fn find_param<'p>(params: &'p [(String, String)], key: &str) -> Option<&'p str> {
+    let mut params = params.iter();
+    let found = params.find(|(name, _)| name.eq_ignore_ascii_case(key));
+    found.map(|(_, value)| value.as_str())
+}
+
 impl FunctionSchema {
-    /// Describes the model of a TextEmbedding function. Two functions have the same description if they give a
-    /// text the same vector, whatever their addresses, batch sizes and search prompts are.
+    /// The value of a parameter, whose name may be in any case.
+    #[must_use]
+    pub fn param(&self, key: &str) -> Option<&str> {
+        find_param(&self.params, key)
+    }
+
+    /// [Describes](describe_model) the model of a TextEmbedding function.
     #[must_use]
     pub fn model(&self) -> Option<String> {
-        if self.kind != FunctionKind::TextEmbedding {
-            return None;
-        }
-        let param = |key: &str| self.param(key).filter(|value| !value.is_empty());
-        let provider = param("provider").map(|it| it.trim().to_ascii_lowercase());
-        let mut parts = vec![format!("provider {}", provider.unwrap_or_default())];
-        for key in DECIDING_PARAMS {
-            // The files of a local model decide its vectors, and not the name of their folder.
-            let is_superseded = key == "model_name" && param("model_hash").is_some();
-            let value = param(key).filter(|_| !is_superseded);
-            parts.extend(value.map(|value| format!("{key} {value:?}")));
-        }
-        Some(parts.join(", "))
+        (self.kind == FunctionKind::TextEmbedding).then(|| describe_model(&self.params))
     }
 }
 

@@ -279,16 +279,6 @@ pub struct FunctionSchema {
     pub params: Vec<(String, String)>,
 }
 
-impl FunctionSchema {
-    /// The value of a parameter, whose name may be in any case.
-    #[must_use]
-    pub fn param(&self, key: &str) -> Option<&str> {
-        let mut params = self.params.iter();
-        let found = params.find(|(name, _)| name.eq_ignore_ascii_case(key));
-        found.map(|(_, value)| value.as_str())
-    }
-}
-
 /// The schema of a collection.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CollectionSchema {

@@ -4,8 +4,11 @@ use std::sync::Arc;
 
 use holdfast_access::Privilege;
 use holdfast_admission::{Caller, Target};
-use holdfast_meta::CollectionMeta;
-use holdfast_proto::admin::{ChangeModelRequest, Empty, ModelField, ModelJob, ModelStatus};
+use holdfast_meta::{CollectionMeta, Work};
+use holdfast_proto::admin::{
+    ChangeModelRequest, Empty, JobInfo, ModelField, ModelJob, ModelJobId, ModelStatus,
+};
+use holdfast_types::Failure;
 use tonic::Status;
 
 use crate::{AdminService, api::Refusal};
@@ -45,6 +48,24 @@ impl AdminService {
             .permitted_collection(caller, Privilege::CreateCollection, names)
             .await?;
         Ok(self.proxy.switch_model(&meta, &request.field).await?)
+    }
+
+    pub(crate) async fn model_job(
+        &self,
+        caller: &Caller,
+        request: ModelJobId,
+    ) -> Result<JobInfo, Refusal> {
+        let names = (&*request.database, &*request.collection);
+        let meta = self
+            .permitted_collection(caller, Privilege::CreateCollection, names)
+            .await?;
+        let job = self.region.catalog.job(request.job.cast_signed()).await?;
+        if !job.is_some_and(|it| matches!(it.work, Work::Embedding(it) if it.collection == meta.id))
+        {
+            let problem = format!("the collection has no embedding job {}", request.job);
+            return Err(Failure::invalid(problem).into());
+        }
+        Ok(self.job(request.job).await?)
     }
 
     pub(crate) async fn discard_model(

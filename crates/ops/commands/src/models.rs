@@ -8,7 +8,7 @@ use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use holdfast_client::Client;
 use holdfast_proto::admin::{
-    ChangeModelRequest, FieldModel, JobId, ModelField, ModelJob, ModelParam, method,
+    ChangeModelRequest, FieldModel, ModelField, ModelJob, ModelJobId, ModelParam, method,
 };
 use holdfast_types::shell::operand;
 use serde_json::{Value, json};
@@ -205,7 +205,17 @@ async fn wait(
     let mut line = ProgressLine::default();
     let mut id = started.job;
     loop {
-        let job = client.call(method::JOBS_GET, JobId { id }).await;
+        let ModelField {
+            database,
+            collection,
+            ..
+        } = target.request();
+        let request = ModelJobId {
+            database,
+            collection,
+            job: id,
+        };
+        let job = client.call(method::MODELS_GET_JOB, request).await;
         let job =
             job.with_context(|| format!("the job goes on: see `{}`", target.command("status")))?;
         if job.ended_ms.is_none() {

@@ -40,6 +40,9 @@ struct Checkpoint {
     after: Option<Key>,
     /// Number of rows copied so far, for showing progress.
     rows: u64,
+    /// The source's embedding models when the copy began. `None` if an earlier release began it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    models: Option<String>,
 }
 
 /// Copies and verifies a collection.
@@ -67,7 +70,10 @@ pub(crate) async fn copy(
     }
     let exists = target.server.call(request!(HasCollectionRequest, target));
     if !exists.await?.value {
-        let start = serde_json::to_string(&Checkpoint::default())?;
+        let start = serde_json::to_string(&Checkpoint {
+            models: Some(definition.models()),
+            ..Checkpoint::default()
+        })?;
         let properties = vec![kv::pair(SOURCE, id.as_str()), kv::pair(CHECKPOINT, start)];
         definition.create(target, properties).await?;
     }
@@ -100,7 +106,7 @@ pub(crate) async fn copy(
         report,
         show,
     };
-    let copied = steps.run(checkpoint, options.update).await;
+    let copied = steps.run(checkpoint, options).await;
     if copied.as_ref().is_err_and(|e| e.is::<Unreachable>()) {
         return copied;
     }
@@ -122,7 +128,12 @@ struct Steps<'a> {
 }
 
 impl<'a> Steps<'a> {
-    async fn run(&mut self, checkpoint: Option<Checkpoint>, updates: bool) -> anyhow::Result<()> {
+    async fn run(
+        &mut self,
+        checkpoint: Option<Checkpoint>,
+        options: &Options,
+    ) -> anyhow::Result<()> {
+        let updates = options.update;
         let definition = self.definition;
         let target = self.target;
         (self.show)("loading the source");
@@ -146,7 +157,10 @@ impl<'a> Steps<'a> {
                 .await?;
         }
         if let Some(checkpoint) = checkpoint {
+            let models = checkpoint.models.clone().filter(|it| !it.is_empty());
+            self.check_models(models.as_deref(), options).await?;
             self.copy_rows(&parts, checkpoint).await?;
+            self.check_models(models.as_deref(), options).await?;
         }
         (self.show)("loading the copy");
         let loaded = loading::load(target, definition).await;
@@ -181,6 +195,19 @@ impl<'a> Steps<'a> {
             found.target_count,
             found.equal
         );
+        Ok(())
+    }
+
+    /// Refuses to go on if the source has changed a model since the copy began, because the copy would have
+    /// the vectors of both.
+    async fn check_models(&self, first: Option<&str>, options: &Options) -> anyhow::Result<()> {
+        if let Some(first) = first {
+            let now = Definition::read(self.source, options, &mut Default::default()).await?;
+            ensure!(
+                now.models() == first,
+                "the source has changed its embedding model since the copy began with {first}: drop the copy, and run the command again"
+            );
+        }
         Ok(())
     }
 
@@ -351,6 +378,7 @@ mod tests {
             partition: "p".to_owned(),
             after: Some(Key::Text("7".to_owned())),
             rows: 3,
+            models: None,
         };
         assert_eq!(serde_json::to_string(&checkpoint).unwrap(), stored);
         let read: Checkpoint = serde_json::from_str(stored).unwrap();

@@ -270,6 +270,17 @@ impl Definition {
         Ok(fields)
     }
 
+    /// Describes the model of each field whose vectors are copied. Empty if there is none.
+    pub(crate) fn models(&self) -> String {
+        let describe = |function: &FunctionSchema| {
+            let model = holdfast_types::embedding::describe_model(&kv::to_domain(&function.params));
+            format!("{}: {model}", function.output_field_names.join(", "))
+        };
+        let mut models = Vec::from_iter(self.late_functions.iter().map(describe));
+        models.sort();
+        models.join("; ")
+    }
+
     pub(crate) fn generates_keys(&self) -> bool {
         self.schema.fields.iter().any(|field| field.auto_id)
     }

@@ -57,6 +57,7 @@ pub(super) async fn run(api: &Api, cx: &mut Context<'_>, path: &str, request: By
         MODELS_STATUS(it) => admin.model_status(&cx.caller, it).await?,
         MODELS_CHANGE(it) => admin.change_model(&cx.caller, it).await?,
         MODELS_SWITCH(it) => admin.switch_model(&cx.caller, it).await?,
+        MODELS_GET_JOB(it) => admin.model_job(&cx.caller, it).await?,
         MODELS_DISCARD(it) => admin.discard_model(&cx.caller, it).await?,
         SCHEDULES_LIST(_) => admin.schedules().await?,
         SCHEDULES_ADD(it) => admin.add_schedule(it).await?,

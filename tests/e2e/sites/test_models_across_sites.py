@@ -1,0 +1,47 @@
+"""A change of the embedding model goes on at the next primary, and a salvage follows it."""
+
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from embedding_server import models as models
+from model_change import calls as calls
+from model_change import create_texts, rows_of, stored, text_of
+from regions import TIMEOUT, run_regions
+from server import run_holdfast, wait_until
+from shell import Shell
+
+pytestmark = [pytest.mark.process, pytest.mark.slow, pytest.mark.timeout(300)]
+
+
+def test_the_next_primary_finishes_a_change_and_embeds_salvaged_rows(tmp_path, _servers, models, calls):
+    with run_regions(tmp_path, _servers, env={"HOLDFAST_MODELS__OPENAI_URL": f"{models.url}/v1"}) as regions:
+        east, west = regions.sites
+        create_texts(east.client(), "notes", range(700))
+        regions.add_standby()
+        calls.hold("digits", text_of(600))
+        with ThreadPoolExecutor() as pool:
+            change = ("models", "change", "notes", "--model", "digits", "--server", east.grpc_address)
+            pool.submit(run_holdfast, *change, timeout=TIMEOUT)
+            assert calls.is_held.wait(60)
+
+            def missing_at_west() -> list[int]:
+                return [it["missing_rows"] for it in Shell(west)("models", "status", "notes")]
+
+            wait_until("the standby site has the first vectors", lambda: missing_at_west() == [0, 700 - 512], 60)
+            west.kill9()
+            east.client().insert("notes", rows_of([700]))
+            east.kill9()
+        calls.go_on.set()
+        west.start(TIMEOUT).region("failover", "--assume-dead")
+
+        def has_switched() -> bool:
+            return [it["role"] for it in Shell(west)("models", "status", "notes")] == ["searched", "old"]
+
+        wait_until("the new primary switches", has_switched, 120)
+        assert calls.texts["digits"][text_of(0)] == 1
+        east.start(TIMEOUT).wait_for("standby")
+        west.region("salvage", "apply")
+        expected = {key: text_of(key) for key in range(701)}
+        assert stored(west.client(), "notes", "digits") == expected
+        Shell(west)("models", "switch", "notes")
+        assert stored(west.client(), "notes", "vowels") == expected
