@@ -1,7 +1,10 @@
 //! The details that the audit log records for Milvus calls besides their target, such as who was
 //! granted what.
 
-use holdfast_proto::milvus::{common::KeyValuePair, milvus};
+use holdfast_proto::{
+    kv::REPLACES,
+    milvus::{common::KeyValuePair, milvus},
+};
 
 use crate::{Caller, audit::Details};
 
@@ -135,6 +138,15 @@ pub(crate) fn altered_database(request: &milvus::AlterDatabaseRequest, _: &Calle
 
 pub(crate) fn altered_collection(request: &milvus::AlterCollectionRequest, _: &Caller) -> Details {
     properties(&request.properties, &request.delete_keys)
+}
+
+pub(crate) fn renamed_collection(request: &milvus::RenameCollectionRequest, _: &Caller) -> Details {
+    let mut details = of(&[("to_database", &request.new_db_name)]);
+    let base = request.base.as_ref();
+    if base.is_some_and(|it| it.properties.contains_key(REPLACES)) {
+        details.extend(of(&[("replaces", "true")]));
+    }
+    details
 }
 
 pub(crate) fn restored_snapshot(

@@ -144,7 +144,7 @@ needs! {
         CreateCollectionRequest: CreateCollection collection;
         DropCollectionRequest: DropCollection collection;
         TruncateCollectionRequest: DropCollection collection;
-        RenameCollectionRequest: RenameCollection both_names, (to_database = new_db_name);
+        RenameCollectionRequest: RenameCollection both_names, renamed_collection;
         AlterCollectionRequest: CreateCollection collection_or_id, altered_collection;
         AlterCollectionFieldRequest: CreateCollection collection;
         AlterCollectionSchemaRequest: AlterCollectionSchema collection_or_id;

@@ -267,6 +267,10 @@ pub fn to_domain(pairs: &[KeyValuePair]) -> Vec<(String, String)> {
 /// generated keys stay as they are.
 pub const UPDATE_ONLY: &str = "holdfast.update_only";
 
+/// The property in the `base` of a rename that replaces the collection which has the new name: the
+/// renamed collection gets its aliases too, and it is dropped.
+pub const REPLACES: &str = "holdfast.replaces";
+
 #[cfg(test)]
 mod tests {
     use super::*;

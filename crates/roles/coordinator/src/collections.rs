@@ -343,7 +343,44 @@ impl CoordinatorService {
                 .await?;
             Ok(())
         });
-        if !self.once(beginning).await? {
+        let has_run = self.once(beginning).await?;
+        self.continue_drop(has_run, begun).await
+    }
+
+    pub(crate) async fn replace_collection(
+        &self,
+        name: &CollectionName,
+        to: &CollectionName,
+    ) -> Result<(), Failure> {
+        if name.database != to.database {
+            return Err(Failure::invalid(
+                "a collection can replace only one in its own database",
+            ));
+        }
+        let now = self.hlc.next();
+        let catalog = &self.parts.catalog;
+        let mut begun = None;
+        let replacing = Box::pin(async {
+            let replaced =
+                catalog.replace_collection(&name.database, &name.collection, &to.collection, now);
+            begun = Some(replaced.await?);
+            Ok(())
+        });
+        let has_run = self.once(replacing).await?;
+        let announced = self.continue_drop(has_run, begun).await;
+        // The new collection has lost a name too: the one under which it was filled.
+        let renamed = self.resolve(to).ok().map(|meta| meta.id);
+        announced.and(self.restore.announce_lost_name(renamed).await)
+    }
+
+    /// Announces the lost name of a collection whose drop has `begun`, and removes its data. Unless
+    /// the first phase `has_run` in this attempt, an earlier attempt has committed it.
+    async fn continue_drop(
+        &self,
+        has_run: bool,
+        begun: Option<Arc<CollectionMeta>>,
+    ) -> Result<(), Failure> {
+        if !has_run {
             // An earlier attempt has dropped the collection, whose id this one does not know.
             return self.restore.announce_lost_name(None).await;
         }

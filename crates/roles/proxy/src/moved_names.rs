@@ -3,6 +3,8 @@
 //! A proxy of a cluster or of a standby site may hear late of a rename, a moved alias or a restore in
 //! place. Each answer of a channel's owner brings the proxy's catalog up to date, and an owner refuses
 //! a write with an outdated name before it stores anything.
+//!
+//! On any server, a collection may be replaced while it is read. The read then goes to its successor.
 
 use bytes::Bytes;
 use holdfast_admission::{Caller, Target, audit::Class};
@@ -17,11 +19,10 @@ use crate::{
     write::send::is_refusal,
 };
 
-/// The calls that reach rows by the name of their collection.
-const CALLS: [&str; 11] = [
-    "Search",
-    "HybridSearch",
-    "Query",
+/// The calls that return rows. They are restarted even if the proxy's catalog never lags.
+const READS: [&str; 3] = ["Search", "HybridSearch", "Query"];
+/// The other calls that reach rows by the name of their collection.
+const OTHER_CALLS: [&str; 8] = [
     "HasNamespace",
     "DescribeNamespace",
     "GetNamespaceStats",
@@ -49,8 +50,9 @@ impl Original {
         bytes: &Bytes,
         decode: DecodeRequest,
     ) -> Option<Self> {
-        let may_lag = proxy.replicas.is_some() || proxy.snapshot().topology().is_some();
-        (may_lag && CALLS.contains(&call)).then(|| Self {
+        let may_lag = || proxy.replicas.is_some() || proxy.snapshot().topology().is_some();
+        let is_restarted = READS.contains(&call) || (OTHER_CALLS.contains(&call) && may_lag());
+        is_restarted.then(|| Self {
             bytes: bytes.clone(),
             decode,
         })

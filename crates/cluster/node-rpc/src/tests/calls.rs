@@ -198,6 +198,7 @@ async fn ask_coordinator(node: &dyn Coordinator) -> Vec<String> {
         debug(&node.create_collection(create).await),
         debug(&node.drop_collection(name).await),
         debug(&node.rename_collection(name, name).await),
+        debug(&node.replace_collection(name, name).await),
         debug(&node.alter_collection(name, change).await),
         debug(&node.alter_field(name, "id", change).await),
         debug(&node.add_field(name, new_field).await),
@@ -275,7 +276,7 @@ async fn remote_calls_are_the_same_as_local_ones() {
         ask_coordinator(&*local).await
     );
     assert_eq!(remote_echo.recorded(), local.recorded());
-    assert_eq!(remote_echo.recorded().len(), 16 + 10 + 2 + 44);
+    assert_eq!(remote_echo.recorded().len(), 16 + 10 + 2 + 45);
 }
 
 /// Processes of different releases call each other during an upgrade, so the lines of the file never

@@ -1,4 +1,4 @@
-//! DDL of collections: create, update, rename, and the two phases of a drop.
+//! DDL of collections: create, update, rename, replace, and the two phases of a drop.
 
 use std::sync::Arc;
 
@@ -8,7 +8,9 @@ use holdfast_types::{
 
 use super::{
     ATTEMPTS_MAX, Catalog, alias_name_conflict, changed_too_often, collection_name_not_found,
-    collection_not_found, put, renaming::noting_move, size::check_growth,
+    collection_not_found, put,
+    renaming::{Move, noting_move},
+    size::check_growth,
 };
 use crate::{
     CollectionMeta, CollectionState, DatabaseMeta, Expect, NameOf, NewCollection, PartitionMeta,
@@ -271,6 +273,76 @@ impl Catalog {
             }
         }
         Err(changed_too_often(&format!("collection {name}")))
+    }
+
+    /// Gives the collection `name` the name and the aliases of the collection `replaced`, and begins
+    /// the drop of that one. Clients see both changes at one moment. Returns the replaced collection,
+    /// as [`Self::begin_drop_collection`] does.
+    ///
+    /// # Errors
+    /// `DatabaseNotFound`, `CollectionNotFound`; `InvalidArgument` if a name is an alias, or both are
+    /// the same; any error of the store.
+    pub async fn replace_collection(
+        &self,
+        database: &str,
+        name: &str,
+        replaced: &str,
+        now: Timestamp,
+    ) -> Result<Arc<CollectionMeta>, Failure> {
+        if name == replaced {
+            return Err(Failure::invalid(format!(
+                "collection {name} can't replace itself"
+            )));
+        }
+        let _ddl = self.lock_names().await?;
+        for _ in 0..ATTEMPTS_MAX {
+            let new = self.look_up_own_name(database, name).await?;
+            let old = self.look_up_own_name(database, replaced).await?;
+            let (Some(new), Some(old)) = (new, old) else {
+                continue;
+            };
+            let updated = raised(old.meta.updated.max(new.meta.updated), Some(now));
+            let dropped = CollectionMeta {
+                state: CollectionState::Dropping,
+                aliases: Vec::new(),
+                load: None,
+                updated,
+                ..old.meta.clone()
+            };
+            let change = Move {
+                to: CollectionMeta {
+                    name: replaced.to_owned(),
+                    aliases: [&old.meta.aliases[..], &new.meta.aliases].concat(),
+                    updated,
+                    ..new.meta.clone()
+                },
+                from: Some(dropped.clone()),
+                before: vec![(old.meta, old.version), (new.meta, new.version)],
+                with: Txn::new()
+                    .expect_unchanged(&old.name.key, Some(&old.name))
+                    .expect_unchanged(&new.name.key, Some(&new.name)),
+            };
+            if self.move_names(&old.database, change).await?.is_some() {
+                return Ok(Arc::new(dropped));
+            }
+        }
+        Err(changed_too_often(&format!("collection {replaced}")))
+    }
+
+    /// Looks up a name that must be a collection's own. `None` if it has to be looked up again.
+    async fn look_up_own_name(
+        &self,
+        database: &str,
+        name: &str,
+    ) -> Result<Option<Box<Found>>, Failure> {
+        match self.look_up(database, name).await? {
+            Lookup::Changed => Ok(None),
+            Lookup::Absent => Err(collection_name_not_found(database, name)),
+            Lookup::Alias => Err(Failure::invalid(format!(
+                "{name} is an alias: give the name of its collection"
+            ))),
+            Lookup::Collection(found) => Ok(Some(found)),
+        }
     }
 
     /// First phase of a drop: takes the name from the collection, so that clients do not see it any

@@ -19,7 +19,7 @@ use tokio::sync::MutexGuard;
 
 use super::{ATTEMPTS_MAX, Catalog, changed_too_often, put, recording::fits, size::too_large};
 use crate::{
-    CollectionMeta, DatabaseMeta, Expect, Txn, TxnOutcome, Versioned,
+    CollectionMeta, CollectionState, DatabaseMeta, Expect, Txn, TxnOutcome, Versioned,
     codec::{self, NameEntry, Renaming},
     keys::{self, RENAMING},
     store::MAX_VALUE_BYTES,
@@ -34,7 +34,7 @@ pub(super) struct Move {
     pub(super) before: Vec<(CollectionMeta, Versioned)>,
     /// The collection that gains names.
     pub(super) to: CollectionMeta,
-    /// The collection that loses names.
+    /// The collection that loses names. If its drop begins with the move, it loses its own name too.
     pub(super) from: Option<CollectionMeta>,
     /// Further compares and changes that commit atomically with the move.
     pub(super) with: Txn,
@@ -193,6 +193,13 @@ impl Catalog {
         let Some(from) = from.filter(|_| !fits(both.clone())) else {
             return self.commit(both).await;
         };
+        // A rollback gives back only names, so it could not undo the beginning of a drop.
+        if from.state == CollectionState::Dropping {
+            return Err(Failure::invalid(format!(
+                "the definitions of {} and of its replacement are too large for one transaction: drop the one, and rename the other",
+                from.name
+            )));
+        }
         // This transaction rewrites the note too, so that any process that read it earlier starts
         // over.
         note.is_decided = false;
@@ -275,10 +282,10 @@ pub(super) fn noting_move(txn: Txn) -> Txn {
     txn.put(keys::NAME_MOVED, bytes::Bytes::new())
 }
 
-/// The names and aliases of these collections.
+/// The names and aliases of these collections. One that is being dropped has none.
 fn entries<'m>(collections: impl Iterator<Item = &'m CollectionMeta>) -> Entries {
     let mut entries = Entries::new();
-    for meta in collections {
+    for meta in collections.filter(|it| it.state != CollectionState::Dropping) {
         let entry = |is_alias| NameEntry {
             collection: meta.id,
             is_alias,

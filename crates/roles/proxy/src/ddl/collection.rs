@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use holdfast_access::Privilege;
+use holdfast_admission::Target;
 use holdfast_meta::{
     CollectionMeta, NameOf, check_name, check_sought_name, collection_not_loaded,
     database_not_found,
@@ -454,7 +456,8 @@ pub(crate) async fn truncate(
     })
 }
 
-/// Renames a collection, into another database if one is named.
+/// Renames a collection, into another database if one is named. With [`kv::REPLACES`], it takes the
+/// place of the collection that has the new name.
 pub(crate) async fn rename(
     proxy: &Proxy,
     caller: &Caller,
@@ -469,6 +472,16 @@ pub(crate) async fn rename(
         &request.new_db_name
     };
     let to = resolve::target(caller, database, &request.new_name)?;
+    let base = request.base.as_ref();
+    if base.is_some_and(|it| it.properties.contains_key(kv::REPLACES)) {
+        let replaced = Target::collection(&to.database, &to.collection);
+        let needed = Privilege::DropCollection;
+        if !proxy.admission.allows(caller, needed, &replaced) {
+            return Err(Failure::invalid(replaced.denied(caller, needed).message()));
+        }
+        proxy.coordinator.replace_collection(&from, &to).await?;
+        return Ok(status::ok());
+    }
     let snapshot = proxy.snapshot();
     if to.database != from.database
         && let Ok(database) = snapshot.database(&to.database)

@@ -77,6 +77,27 @@ async fn any_number_of_aliases_is_restored_and_newer_ones_stay() {
 }
 
 #[tokio::test]
+async fn a_replacement_takes_the_name_and_any_number_of_aliases() {
+    for count in [0, 2, 1_000] {
+        let store = Arc::new(MemoryStore::new());
+        let catalog = open(&store).await;
+        let old = books(&catalog, numbered(0..count), 0).await;
+        catalog.publish_restored(&old, at(3)).await.unwrap();
+        let next = catalog.create_collection(DB, &new("next"), at(4)).await;
+        let dropped = catalog.replace_collection(DB, "next", "books", at(5)).await;
+        assert_eq!(dropped.unwrap().id, old.meta.id);
+        let now = agreed(&store).await;
+        assert_eq!(
+            (now.id, &now.aliases),
+            (next.unwrap().id, &numbered(0..count))
+        );
+        assert_eq!(names(&catalog, DB), ["books"]);
+        catalog.finish_drop_collection(old.meta.id).await.unwrap();
+        assert_eq!(agreed(&store).await, now);
+    }
+}
+
+#[tokio::test]
 async fn after_a_crash_at_any_step_one_collection_has_all_names() {
     for (bytes, is_undo) in [(0, false), (0, true), (800_000, false), (800_000, true)] {
         for steps in 0.. {
