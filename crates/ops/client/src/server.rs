@@ -116,6 +116,7 @@ calls! {
     "SelectUser": SelectUserRequest -> SelectUserResponse;
     "ShowCollections": ShowCollectionsRequest -> ShowCollectionsResponse;
     "ShowPartitions": ShowPartitionsRequest -> ShowPartitionsResponse;
+    "Upsert": UpsertRequest -> MutationResult;
 }
 
 /// The error for a call that the server received and refused.

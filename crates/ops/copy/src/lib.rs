@@ -4,6 +4,8 @@
 //! crate has no list of data types. It keeps no local state: the progress of a copy is a property
 //! of the new collection.
 //!
+//! `holdfast import --sync` compares rows too, and uses the [`Pages`] and the hashes of this crate.
+//!
 //! | module        | responsibility                                              |
 //! |---------------|-------------------------------------------------------------|
 //! | `databases`   | [`run`]: chooses databases and collections                  |
@@ -31,5 +33,8 @@ mod rows;
 pub use databases::{Options, run};
 use holdfast_client::server;
 pub use holdfast_client::server::Server;
+pub use namespaces::NamingField;
 pub use one_namespace::OneNamespace;
+pub use pages::{Pages, Part, Rows};
 pub use report::Report;
+pub use rows::{Key, Page, column_hashes, keys_of};

@@ -21,7 +21,7 @@ pub(crate) enum Namespaces {
 }
 
 /// A field whose values name namespaces.
-pub(crate) struct NamingField {
+pub struct NamingField {
     pub(crate) name: String,
     is_text: bool,
 }

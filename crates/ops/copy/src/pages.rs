@@ -24,9 +24,10 @@ const PAGE_ROWS_MAX: usize = 8192;
 
 /// A part of a collection that is read by itself.
 #[derive(Clone, Copy)]
-pub(crate) enum Part<'a> {
+pub enum Part<'a> {
     /// A partition. An empty name stands for all partitions.
     Partition(&'a str),
+    /// A namespace.
     Namespace(&'a str),
     /// The rows in which a field has this value.
     Value(&'a NamingField, &'a str),
@@ -36,11 +37,13 @@ pub(crate) enum Part<'a> {
 
 /// The rows of one part of a collection.
 #[derive(Clone, Copy)]
-pub(crate) struct Rows<'a> {
-    pub(crate) of: Collection<'a>,
-    pub(crate) part: Part<'a>,
+pub struct Rows<'a> {
+    /// The collection.
+    pub of: Collection<'a>,
+    /// The part that has the rows.
+    pub part: Part<'a>,
     /// The fields that are read. The first is the primary key.
-    pub(crate) fields: &'a [String],
+    pub fields: &'a [String],
 }
 
 impl Rows<'_> {
@@ -161,7 +164,11 @@ impl Rows<'_> {
         Ok(answer.map(drop))
     }
 
-    pub(crate) async fn delete(&self, keys: &[Key]) -> anyhow::Result<()> {
+    /// Deletes the rows with these keys.
+    ///
+    /// # Errors
+    /// The call fails.
+    pub async fn delete(&self, keys: &[Key]) -> anyhow::Result<()> {
         let delete = request!(DeleteRequest, self.of,
             partition_name: self.partition().unwrap_or_default(),
             namespace: self.namespace(),
@@ -172,7 +179,7 @@ impl Rows<'_> {
 }
 
 /// Reads pages, and adapts their size to the limits of both servers.
-pub(crate) struct Pages<'a> {
+pub struct Pages<'a> {
     rows: Rows<'a>,
     /// Number of rows in the previous request.
     asked: usize,
@@ -181,7 +188,9 @@ pub(crate) struct Pages<'a> {
 }
 
 impl<'a> Pages<'a> {
-    pub(crate) fn new(rows: Rows<'a>) -> Self {
+    /// Begins with a small page.
+    #[must_use]
+    pub fn new(rows: Rows<'a>) -> Self {
         Self {
             rows,
             asked: PAGE_ROWS_FIRST,
@@ -200,11 +209,10 @@ impl<'a> Pages<'a> {
     }
 
     /// The first rows above `after`, up to and including `until`. Empty if there are none.
-    pub(crate) async fn read(
-        &mut self,
-        after: Option<&Key>,
-        until: Option<&Key>,
-    ) -> anyhow::Result<Page> {
+    ///
+    /// # Errors
+    /// The server refuses even a page of one row, or its answer is malformed.
+    pub async fn read(&mut self, after: Option<&Key>, until: Option<&Key>) -> anyhow::Result<Page> {
         let rows = self.rows;
         loop {
             self.asked = self.limit;

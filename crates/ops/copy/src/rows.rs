@@ -14,10 +14,12 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 pub(crate) const DYNAMIC: &str = "$meta";
 
 /// A primary key. It is displayed as a literal of a filter, since Milvus 2.3 has no templates.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(untagged)]
-pub(crate) enum Key {
+pub enum Key {
+    /// An integer key.
     Number(i64),
+    /// A text key.
     Text(String),
 }
 
@@ -40,7 +42,10 @@ pub(crate) fn list<'a>(keys: impl IntoIterator<Item = &'a Key>) -> String {
 }
 
 /// The values of a column of keys or counts.
-pub(crate) fn keys_of(column: &FieldData) -> anyhow::Result<Vec<Key>> {
+///
+/// # Errors
+/// The column has another type.
+pub fn keys_of(column: &FieldData) -> anyhow::Result<Vec<Key>> {
     let Some(Field::Scalars(ScalarField {
         data: Some(data), ..
     })) = &column.field
@@ -61,11 +66,11 @@ pub(crate) fn keys_of(column: &FieldData) -> anyhow::Result<Vec<Key>> {
 
 /// A page of rows, stored by column.
 #[derive(Debug, Default)]
-pub(crate) struct Page {
+pub struct Page {
     /// The columns, in the form that an insert takes.
-    pub(crate) columns: Vec<FieldData>,
+    pub columns: Vec<FieldData>,
     /// Length of the columns.
-    pub(crate) rows: usize,
+    pub rows: usize,
     pub(crate) hashes: BTreeMap<Key, u64>,
 }
 
@@ -103,7 +108,9 @@ impl Page {
         })
     }
 
-    pub(crate) fn last(&self) -> Option<&Key> {
+    /// The highest key.
+    #[must_use]
+    pub fn last(&self) -> Option<&Key> {
         self.hashes.keys().next_back()
     }
 }
@@ -122,7 +129,10 @@ fn move_validity(column: &mut FieldData) {
 }
 
 /// One hash for each row, and 0 for a null. A payload either has a filler for a null, or nothing.
-fn column_hashes(column: &FieldData, rows: usize) -> anyhow::Result<Vec<u64>> {
+///
+/// # Errors
+/// The column does not have this number of rows.
+pub fn column_hashes(column: &FieldData, rows: usize) -> anyhow::Result<Vec<u64>> {
     let values = match &column.field {
         Some(Field::Scalars(scalars)) => scalar_hashes(scalars),
         Some(Field::Vectors(vectors)) => vector_hashes(vectors),
