@@ -62,7 +62,7 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: crate::cluster::Command,
     },
-    /// Load files into a collection, with an inferred schema. Run it again to continue after an
+    /// Load tables or documents into a collection, with an inferred schema. Run it again to continue after an
     /// interruption.
     Import {
         #[command(flatten)]

@@ -2,6 +2,7 @@
 
 use std::{
     cell::Cell,
+    io::{Write, stderr},
     path::{Path, PathBuf},
 };
 
@@ -9,12 +10,14 @@ use anyhow::{Context, bail};
 use clap::Args;
 use holdfast_admin::text::Table;
 use holdfast_client::server::Server;
-use holdfast_commands::{RemoteFlags, print, split_collection};
+use holdfast_commands::{ConfirmFlags, RemoteFlags, print, split_collection};
 use holdfast_import::{
-    Conversions, Event, Options, Plan, Report, STANDARD_INPUT, Stage, collection_name,
+    Changes, Conversions, Event, Local, Options, Plan, Report, STANDARD_INPUT, Stage, Unreadable,
+    collection_name,
 };
 use holdfast_meta::DEFAULT_DATABASE;
-use holdfast_runtime::MemoryBudget;
+use holdfast_runtime::{MemoryBudget, escape};
+use holdfast_types::counted;
 use indicatif::{ProgressBar, ProgressStyle};
 
 /// The import's memory budget in bytes. Rows and file pages that need too large a share of it are
@@ -23,8 +26,8 @@ const MEMORY_BUDGET: u64 = 4 << 30;
 
 #[derive(Debug, Args)]
 pub(crate) struct ImportFlags {
-    /// Parquet, CSV, JSON, JSON Lines, Arrow, NumPy or .fvecs files on this machine, or folders with them. A
-    /// dash stands for standard input.
+    /// Parquet, CSV, JSON, JSON Lines, Arrow, NumPy or .fvecs files on this machine, or folders with them. Or
+    /// text, Markdown, HTML and PDF documents, which are split into passages. A dash stands for standard input.
     #[arg(value_name = "FILE|FOLDER", required = true)]
     paths: Vec<PathBuf>,
     /// The collection, which is created unless it exists. Without this, it is named after the first file
@@ -37,12 +40,21 @@ pub(crate) struct ImportFlags {
     /// The namespace of all rows. Without this, a column $namespace may name that of each row.
     #[arg(long, value_name = "NAME")]
     namespace: Option<String>,
-    /// Only show the schema and check the rows.
-    #[arg(long)]
-    dry_run: bool,
-    /// If the collection exists, replace it by a new one with only these rows.
+    #[command(flatten)]
+    confirm: ConfirmFlags,
+    /// Make the collection, namespace or partition equal to the files: write what differs, and delete the
+    /// other rows. Asks before it deletes most rows.
+    #[arg(long, conflicts_with = "replace")]
+    sync: bool,
+    /// If the collection exists, replace it by a new one with only these rows. Its aliases follow.
     #[arg(long)]
     replace: bool,
+    /// Import the documents among the files, even if there are tables too.
+    #[arg(long)]
+    documents: bool,
+    /// The most tokens in a passage of a document. By default 256, or what the collection had before.
+    #[arg(long, value_name = "NUMBER")]
+    passage_tokens: Option<usize>,
     /// Where the rows are within a JSON value, such as hits.hits, or . for an object of columns.
     #[arg(long, value_name = "PATH")]
     rows: Option<String>,
@@ -111,7 +123,11 @@ fn parse_pair(text: &str) -> Result<(String, String), &'static str> {
     Ok((column.to_owned(), value.to_owned()))
 }
 
-pub(crate) async fn run(remote: &RemoteFlags, flags: ImportFlags) -> anyhow::Result<String> {
+/// Returns the output, and an error if some documents could not be read.
+pub(crate) async fn run(
+    remote: &RemoteFlags,
+    flags: ImportFlags,
+) -> anyhow::Result<(String, anyhow::Result<()>)> {
     let server = remote.connect_to_milvus_api().await?;
     let as_json = remote.json;
     let importing = tokio::task::spawn_blocking(move || import(&server, flags, as_json));
@@ -119,7 +135,11 @@ pub(crate) async fn run(remote: &RemoteFlags, flags: ImportFlags) -> anyhow::Res
     importing.await.context("a file is damaged")?
 }
 
-fn import(server: &Server, flags: ImportFlags, as_json: bool) -> anyhow::Result<String> {
+fn import(
+    server: &Server,
+    flags: ImportFlags,
+    as_json: bool,
+) -> anyhow::Result<(String, anyhow::Result<()>)> {
     let conversions = Conversions {
         encoding: flags.encoding,
         rows: flags.rows,
@@ -132,14 +152,13 @@ fn import(server: &Server, flags: ImportFlags, as_json: bool) -> anyhow::Result<
         }
         None => collection_name(&std::path::absolute(&flags.paths[0])?.to_string_lossy()),
     };
-    let (inputs, left_out) = holdfast_import::find(&flags.paths, &conversions)?;
     let (database, collection) = split_collection(&name);
     let options = Options {
         database: database.map(str::to_owned),
         collection: Some(collection.to_owned()),
         partition: flags.partition,
         namespace: flags.namespace,
-        dry_run: flags.dry_run,
+        dry_run: flags.confirm.dry_run,
         replace: flags.replace,
         key: flags.key,
         generate_key: flags.generate_key,
@@ -162,7 +181,20 @@ fn import(server: &Server, flags: ImportFlags, as_json: bool) -> anyhow::Result<
     let current = Cell::new(None);
     let notes_shown = Cell::new(0);
     let budget = MemoryBudget::new(MEMORY_BUDGET);
-    let report = holdfast_import::run(server, &inputs, &options, &budget, &|event| {
+    let local = Local {
+        paths: &flags.paths,
+        conversions,
+        documents: flags.documents,
+        passage_tokens: flags.passage_tokens,
+        sync: flags.sync,
+        confirm: &|effect| {
+            bar.suspend(|| {
+                writeln!(stderr(), "{}", escape::lines(effect, "\n"))?;
+                flags.confirm.require().map(drop)
+            })
+        },
+    };
+    let report = local.run(server, &options, &budget, &|event| {
         match event {
             Event::Progress { stage, rows, total } => {
                 if current.replace(Some(stage)) != Some(stage) {
@@ -176,7 +208,8 @@ fn import(server: &Server, flags: ImportFlags, as_json: bool) -> anyhow::Result<
                 bar.set_length(total.unwrap_or(0));
                 bar.set_position(rows);
             }
-            Event::Plan(_) if as_json => {}
+            // A sync runs again and again, with the same schema.
+            Event::Plan(plan) if as_json || (flags.sync && plan.exists) => {}
             Event::Plan(plan) => {
                 notes_shown.set(plan.notes.len());
                 // Ignore a write error here: printing the final report will hit it again.
@@ -186,25 +219,29 @@ fn import(server: &Server, flags: ImportFlags, as_json: bool) -> anyhow::Result<
         Ok(())
     });
     bar.finish_and_clear();
-    let mut report = report?;
-    report.plan.notes.extend(left_out);
-    Ok(if as_json {
+    let report = report?;
+    let output = if as_json {
         serde_json::to_string_pretty(&report)? + "\n"
     } else {
         notes(&report.plan.notes[notes_shown.get()..]) + &outcome(&report)
-    })
+    };
+    Ok((output, Unreadable::refuse(&report.unreadable)))
 }
 
 fn style(stage: Stage) -> ProgressStyle {
     const BAR: &str = "{wide_bar} {human_pos} of {human_len} rows, {eta} left";
     let template = match stage {
+        Stage::Splitting => "splitting {wide_bar} {human_pos} of {human_len} documents".to_owned(),
         Stage::Reading => "reading {spinner} {human_pos} rows".to_owned(),
         Stage::Checking => format!("checking {BAR}"),
         Stage::Downloading => {
             "downloading the model {wide_bar} {bytes} of {total_bytes}".to_owned()
         }
         Stage::Loading => "loading the collection {spinner}".to_owned(),
+        Stage::Fetching => "reading the collection {spinner} {human_pos} rows".to_owned(),
+        Stage::Comparing => format!("comparing {BAR}"),
         Stage::Writing => format!("writing {BAR}"),
+        Stage::Deleting => format!("deleting {BAR}"),
     };
     ProgressStyle::with_template(&template).expect("the templates are valid")
 }
@@ -248,7 +285,10 @@ fn outcome(report: &Report) -> String {
         DEFAULT_DATABASE => format!("the {state} collection {}", plan.collection),
         database => format!("the {state} collection {database}.{}", plan.collection),
     };
-    let rows = |count: u64| holdfast_types::counted(count, "row");
+    if let Some(changes) = report.changes {
+        return differences(changes, &target, report.dry_run);
+    }
+    let rows = |count: u64| counted(count, "row");
     match skipped {
         _ if report.dry_run => format!(
             "Would import {} into {target}. Nothing was changed.\n",
@@ -259,5 +299,23 @@ fn outcome(report: &Report) -> String {
             "Imported {} into {target}. An earlier run had stored {skipped}.\n",
             rows(*written)
         ),
+    }
+}
+
+fn differences(changes: Changes, target: &str, is_dry_run: bool) -> String {
+    let Changes {
+        added,
+        changed,
+        deleted,
+        unchanged,
+        embedded,
+    } = changes;
+    let counts = format!(
+        "{added} added, {changed} changed, {deleted} deleted, {unchanged} unchanged; {embedded} embedded"
+    );
+    if is_dry_run {
+        format!("Rows of {target} would be: {counts}. Nothing was changed.\n")
+    } else {
+        format!("Rows of {target}: {counts}.\n")
     }
 }

@@ -92,9 +92,7 @@ fn run(host: &dyn Host, cli: cli::Cli) -> anyhow::Result<()> {
         }
         cli::Command::Branch { server, branch } => answer(backups::branch(host, &server, branch)),
         cli::Command::Export { server, export } => answer(export::run(host, &server, export)),
-        cli::Command::Import { server, import } => {
-            print(&runtime(None)?.block_on(import::run(&server, *import))?)
-        }
+        cli::Command::Import { server, import } => answer(import::run(&server, *import)),
         cli::Command::Search { server, search } => output(rows::search(&server, &search)),
         cli::Command::Query { server, query } => output(rows::query(&server, &query)),
         cli::Command::Namespaces { server, list } => output(rows::namespaces(&server, &list)),

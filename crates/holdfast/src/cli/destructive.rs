@@ -8,7 +8,7 @@ use crate::cli;
 /// the recovery window.
 const HARMLESS: &str = "\
         standalone, server, completions, man-pages, certs dev, config show, config check, health, status, \
-        import, search, query, namespaces, export, copy, changes, history, branch, \
+        search, query, namespaces, export, copy, changes, history, branch, \
         collections list, collections describe, databases list, databases create, aliases list, aliases create, \
         users list, users create, users grant, users revoke, roles list, roles create, roles grant, roles revoke, \
         api-keys list, api-keys create, jobs list, jobs show, jobs cancel, upgrade status, \

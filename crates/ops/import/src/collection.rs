@@ -23,6 +23,8 @@ pub(crate) const TIMEZONE: &str = "timezone";
 /// A collection that exists.
 pub(crate) struct Existing {
     pub(crate) id: i64,
+    /// The collection's own name, even if it was found by an alias.
+    pub(crate) name: String,
     pub(crate) has_namespaces: bool,
     pub(crate) schema: CollectionSchema,
     pub(crate) properties: Vec<KeyValuePair>,
@@ -48,6 +50,7 @@ pub(crate) async fn find(at: Collection<'_>) -> anyhow::Result<Option<Existing>>
         .await?;
     Ok(Some(Existing {
         id: found.collection_id,
+        name: found.collection_name,
         has_namespaces: found.schema.as_ref().is_some_and(|it| it.enable_namespace),
         schema: described::schema(&found.schema.unwrap_or_default())?,
         properties: found.properties,

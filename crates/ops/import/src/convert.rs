@@ -49,6 +49,18 @@ fn extension(name: &str) -> String {
 }
 
 impl Conversions {
+    /// The encoding that the user has named, if any.
+    pub(crate) fn encoding(&self) -> anyhow::Result<Option<&'static Encoding>> {
+        let find = |label: &String| {
+            let found =
+                Encoding::for_label_no_replacement(label.replace("latin-", "latin").as_bytes());
+            found.with_context(|| {
+                format!("--encoding: {label:?} is not a name such as latin1, windows-1250, shift_jis or gbk")
+            })
+        };
+        self.encoding.as_ref().map(find).transpose()
+    }
+
     /// Converts a file if necessary, and returns the files to read in its place.
     pub(crate) fn apply(&self, mut file: LocalFile) -> anyhow::Result<Vec<LocalFile>> {
         let form = Form::of(&file.name).ok();
@@ -73,12 +85,9 @@ impl Conversions {
             "npz" => return unpack(&file),
             _ => {}
         }
-        if let Some(label) = self
-            .encoding
-            .as_ref()
-            .filter(|_| is_json || form == Some(Form::Csv))
+        if (is_json || form == Some(Form::Csv))
+            && let Some(encoding) = self.encoding()?
         {
-            let encoding = Encoding::for_label_no_replacement(label.replace("latin-", "latin").as_bytes()).with_context(|| format!("--encoding: {label:?} is not a name such as latin1, windows-1250, shift_jis or gbk"))?;
             file = copy(&file, "", |from, to| {
                 to_utf8(
                     decompressed(&Source::file(&file.name, from)?)?,

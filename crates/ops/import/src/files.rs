@@ -20,6 +20,7 @@ use tempfile::TempPath;
 use crate::hive::{self, Constants};
 use crate::{
     convert::{self, Conversions},
+    documents::Format,
     join::Arrays,
 };
 
@@ -70,10 +71,7 @@ impl Input {
 
 /// The files at these paths, with those in folders in the order of their names, and notes on what is
 /// left out.
-///
-/// # Errors
-/// A path can't be read, or has no file with rows.
-pub fn find(
+pub(crate) fn find(
     paths: &[PathBuf],
     conversions: &Conversions,
 ) -> anyhow::Result<(Vec<Input>, Vec<String>)> {
@@ -92,13 +90,11 @@ pub fn find(
             let has_arrow = files
                 .iter()
                 .any(|file| file.extension().is_some_and(|it| it == "arrow"));
-            // In a folder, a file that ends with .txt is more likely a README than a table.
             let has_rows = |file: &PathBuf| {
-                convert::is_readable(&file.to_string_lossy())
+                is_table_in_folder(file)
                     && !DATASET_NOTES
                         .iter()
                         .any(|name| has_arrow && file.ends_with(name))
-                    && file.extension().is_none_or(|it| it != "txt")
             };
             let others: Vec<PathBuf>;
             (files, others) = files.into_iter().partition(has_rows);
@@ -110,7 +106,14 @@ pub fn find(
             notes.extend(others.first().map(|first| {
                 let count = others.len();
                 let first = first.display();
-                format!("Files of other formats are left out: {count}, such as {first}.")
+                // A README beside tables is not worth the advice.
+                let documents = others.iter().filter(|it| Format::of(it).is_some());
+                let advice = if documents.count() > 1 {
+                    " --documents imports the documents instead of the tables."
+                } else {
+                    ""
+                };
+                format!("Files of other formats are left out: {count}, such as {first}.{advice}")
             }));
         }
         for file in files {
@@ -138,6 +141,19 @@ pub fn find(
     );
     notes.extend(convert::name_batches(&mut inputs));
     Ok((inputs.into_iter().map(Input::Local).collect(), notes))
+}
+
+/// Whether a file in a folder is a table. One that ends with .txt is more likely a README.
+pub(crate) fn is_table_in_folder(file: &Path) -> bool {
+    convert::is_readable(&file.to_string_lossy()) && file.extension().is_none_or(|it| it != "txt")
+}
+
+/// Whether a folder has a table. The search ends at the first entry that can't be read.
+pub(crate) fn has_tables(folder: &Path) -> bool {
+    let mut files = Vec::new();
+    // The import that follows reports what can't be read.
+    drop(walk(folder, &mut HashSet::new(), &mut files));
+    files.iter().any(|it| is_table_in_folder(it))
 }
 
 /// Whether the file of this name is CSV or JSON.

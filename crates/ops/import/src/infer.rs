@@ -366,8 +366,13 @@ impl Draft<'_> {
             );
             params = Vec::new();
         } else {
-            text.nullable = false;
+            let is_nullable = text.nullable;
+            let has_blank = self
+                .profile
+                .column(column)
+                .is_some_and(|it| it.blank.is_some());
             output = FieldSchema {
+                nullable: is_nullable || has_blank,
                 type_params: vec![pair("dim", UNKNOWN_DIM.to_string())],
                 ..field(
                     self.free_name(&format!("{input}_embedding"), ""),

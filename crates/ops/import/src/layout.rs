@@ -284,10 +284,16 @@ fn check_values(
             !(field.is_primary && column.is_untyped),
             "{place}, column {name:?}: the primary key is empty"
         );
-        ensure!(
-            !is_input(field, schema, FunctionKind::TextEmbedding),
-            "{place}, column {name:?}: it is empty, and a model needs a text. Fill it in, or remove the row"
-        );
+        let functions = schema.functions_of(FunctionKind::TextEmbedding);
+        let mut outputs = functions
+            .filter(|it| it.input == field.id)
+            .filter_map(|it| schema.field_by_id(it.output));
+        if let Some(output) = outputs.find(|it| !it.nullable) {
+            bail!(
+                "{place}, column {name:?}: it is empty, but the field {} needs a vector in each row. Fill it in, remove the row, or create the collection again with --replace and --embed",
+                output.name
+            );
+        }
     }
     if field.is_primary
         && let Some((count, example)) = column.keys.as_ref().and_then(|it| it.repeated.as_ref())

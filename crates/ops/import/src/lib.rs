@@ -6,6 +6,9 @@
 //! | module       | responsibility                                          |
 //! |--------------|---------------------------------------------------------|
 //! | `steps`      | [`run`]: survey, plan, check, create, write             |
+//! | `local`      | [`Local`]: what only the command can do                 |
+//! | `plan`       | the schema for the files, and the check of all rows     |
+//! | `documents`  | splits text, Markdown, HTML and PDF into passages       |
 //! | `options`    | what users choose                                       |
 //! | `files`      | finds, identifies and reads the files                   |
 //! | `convert`    | temporary copies of files in other formats or encodings |
@@ -22,14 +25,19 @@
 //! | `language`   | the analyzer for the language of a column |
 //! | `layout`     | which column fills which field                          |
 //! | `lengths`    | texts that are longer than an exported schema allows    |
+//! | `empty_texts` | rows that have no text for a model                     |
 //! | `report`     | the plan and the outcome, as users see them             |
 //! | `collection` | describes, creates, indexes and loads the collection    |
 //! | `keys`       | primary keys for rows that have none                    |
 //! | `write`      | inserts the rows, and skips those of an earlier run     |
+//! | `sync`       | writes only what differs from the stored rows           |
+//! | `replace`    | exchanges a collection for a new one                    |
 
 mod collection;
 mod convert;
+mod documents;
 mod doubts;
+mod empty_texts;
 mod files;
 mod hive;
 mod infer;
@@ -39,19 +47,24 @@ mod kinds;
 mod language;
 mod layout;
 mod lengths;
+mod local;
 mod names;
 mod namespaces;
 mod options;
+mod plan;
 mod profile;
+mod replace;
 mod report;
 mod reshape;
 mod steps;
+mod sync;
 mod types;
 mod write;
 
 pub use convert::Conversions;
-pub use files::{Input, LocalFile, STANDARD_INPUT, find};
+pub use files::{Input, LocalFile, STANDARD_INPUT};
+pub use local::{Confirm, Local};
 pub use names::collection_name;
 pub use options::Options;
-pub use report::{Event, Plan, PlannedField, Report, Stage};
+pub use report::{Changes, Event, Plan, PlannedField, Report, Stage, Unreadable};
 pub use steps::run;

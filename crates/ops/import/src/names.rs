@@ -1,12 +1,21 @@
 //! Valid names for columns and files.
 
+use std::path::Path;
+
 use holdfast_proto::schema::{field_to_domain, field_to_wire};
 use holdfast_types::{DataType, FieldId, FieldSchema, limits::MAX_NAME_LENGTH, name};
+
+use crate::documents::Format;
 
 /// The collection for a file or folder of this name: `books` for `data/books.csv.gz`.
 #[must_use]
 pub fn collection_name(path: &str) -> String {
     let mut stem = path.rsplit('/').find(|it| !it.is_empty()).unwrap_or(path);
+    if Format::of(Path::new(stem)).is_some()
+        && let Some((before, _)) = stem.rsplit_once('.')
+    {
+        stem = before;
+    }
     while crate::convert::is_readable(stem)
         && let Some((before, _)) = stem.rsplit_once('.')
     {

@@ -1,6 +1,7 @@
 //! The plan, the progress and the outcome of an import, as users see them.
 
-use holdfast_types::Failure;
+use anyhow::ensure;
+use holdfast_types::{Failure, counted};
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -53,12 +54,64 @@ pub struct Report {
     pub written: u64,
     /// Rows that an earlier run had written.
     pub skipped: u64,
+    /// How the files differ from the stored rows, if the two were compared. An upload never does that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
+    pub changes: Option<Changes>,
+    /// The documents that could not be read. Their stored passages are kept.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(skip)]
+    pub unreadable: Vec<Unreadable>,
+}
+
+/// The numbers of rows in which files and stored rows differ.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub struct Changes {
+    /// Rows that only the files have.
+    pub added: u64,
+    /// Stored rows that get other values.
+    pub changed: u64,
+    /// Stored rows that the files lack.
+    pub deleted: u64,
+    /// Rows that are stored as the files have them.
+    pub unchanged: u64,
+    /// The added and changed rows that have a new text for a model.
+    pub embedded: u64,
+}
+
+/// A document, or a folder of them, that could not be read.
+#[derive(Clone, Debug, Serialize)]
+pub struct Unreadable {
+    /// Its path, as passages store it. That of a folder ends with a slash.
+    pub path: String,
+    /// Why it could not be read.
+    pub reason: String,
+}
+
+impl Unreadable {
+    /// Fails if there are any, and names each.
+    ///
+    /// # Errors
+    /// The list is not empty.
+    pub fn refuse(all: &[Self]) -> anyhow::Result<()> {
+        let lines = all.iter().flat_map(|it| ["\n", &it.path, ": ", &it.reason]);
+        ensure!(
+            all.is_empty(),
+            "{} can't be read:{}",
+            counted(all.len(), "file"),
+            String::from_iter(lines)
+        );
+        Ok(())
+    }
 }
 
 /// A step of an import.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Stage {
+    /// Splits documents into passages. The progress counts documents instead of rows.
+    #[schemars(skip)]
+    Splitting,
     /// Reads all values to infer their types.
     Reading,
     /// Checks all rows against the schema.
@@ -67,8 +120,17 @@ pub enum Stage {
     Downloading,
     /// Creates, indexes and loads the collection.
     Loading,
+    /// Reads the stored rows, to compare them with the files.
+    #[schemars(skip)]
+    Fetching,
+    /// Finds the stored row for each row of the files.
+    #[schemars(skip)]
+    Comparing,
     /// Inserts the rows.
     Writing,
+    /// Deletes the stored rows that the files lack.
+    #[schemars(skip)]
+    Deleting,
 }
 
 /// News of a running import.

@@ -1,45 +1,32 @@
 //! The steps of an import. Nothing is created or stored before all rows have passed their checks.
 
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 use anyhow::{Context, ensure};
-use holdfast_client::{
-    request,
-    server::{Collection, Server},
-};
+use holdfast_client::server::{Collection, Server};
 use holdfast_proto::{
-    field_data::{absent_column, struct_to_columns, to_column_in},
     kv::{self, pair},
-    milvus::{
-        milvus::RenameCollectionRequest,
-        schema::{self as wire, FieldData},
-    },
-    schema::{check_name, to_domain},
+    schema::check_name,
 };
-use holdfast_row_files::exported_schema;
 use holdfast_runtime::MemoryBudget;
-use holdfast_types::{
-    CollectionSchema, DataType, Failure, FunctionKind, Zone, namespace::NAMESPACE_COLUMN,
-};
+use holdfast_types::{Failure, FunctionKind, namespace::NAMESPACE_COLUMN};
 use tokio::runtime::Handle;
 
 use crate::{
-    Event, Input, Options, Plan, Report, Stage,
-    collection::{self, Existing, TIMEZONE},
-    doubts,
+    Event, Input, Options, Report, Stage, Unreadable,
+    collection::{self, Existing},
+    documents::{self, Documents, PASSAGE_TOKENS, Passages},
     files::{Files, Group},
-    infer, join,
-    keys::{self, GIVEN_KEYS},
-    layout::{self, Layout},
-    lengths::{self, Lengths},
-    names, namespaces,
-    profile::Profile,
+    local::Confirm,
+    names,
+    plan::{Mode, Planned, check_rows, plan},
+    replace,
     report::Observer,
-    types,
-    write::{TEMPORARY, Writer},
+    sync::Comparison,
+    write::Writer,
 };
 
-/// Imports files into a collection. Blocks, so call it on a runtime's blocking thread. `observer`
+/// Imports tables into a collection. Blocks, so call it on a runtime's blocking thread. `observer`
 /// can stop the import by returning a failure.
 ///
 /// # Errors
@@ -52,113 +39,257 @@ pub fn run(
     observer: &dyn Fn(Event) -> Result<(), Failure>,
 ) -> anyhow::Result<Report> {
     options.check()?;
-    let file_names = Vec::from_iter(inputs.iter().map(Input::name));
-    options.check_formats(&file_names)?;
     let first = inputs.first().context("there are no files to import")?;
     let name = options
         .collection
         .clone()
         .unwrap_or_else(|| names::collection_name(&first.name()));
-    check_name("collection", &name)?;
-    let server = server.in_database(options.database.as_deref().unwrap_or("default"));
-    let at = Collection {
-        server: &server,
-        name: &name,
+    let import = Import {
+        source: Source::Tables(inputs),
+        sync: None,
+        options,
+        budget,
+        observer,
     };
-    let runtime = Handle::current();
-    let existing = runtime.block_on(collection::find(at))?;
-    if let Some(old) = existing.as_ref().filter(|_| options.replace) {
-        return replace(at, old.id, inputs, options, budget, observer);
+    import.run(Destination::find(server, &name, options)?)
+}
+
+/// The collection that an import is for.
+pub(crate) struct Destination<'a> {
+    server: Server,
+    name: &'a str,
+    pub(crate) existing: Option<Existing>,
+}
+
+impl<'a> Destination<'a> {
+    pub(crate) fn find(server: &Server, name: &'a str, options: &Options) -> anyhow::Result<Self> {
+        check_name("collection", name)?;
+        let server = server.in_database(options.database.as_deref().unwrap_or("default"));
+        let at = Collection {
+            server: &server,
+            name,
+        };
+        let existing = Handle::current().block_on(collection::find(at))?;
+        Ok(Self {
+            server,
+            name,
+            existing,
+        })
     }
-    observer(Stage::Reading.at(0, None))?;
-    let mut files = Files {
-        csv: options.csv()?,
-        arrays: None,
-        json: Arc::new(options.json(&file_names)),
-        groups: Group::all(
-            inputs,
-            options
-                .partition
-                .as_deref()
-                .or(options.namespace.as_deref())
-                .unwrap_or_default(),
-        )?,
-        columns: Arc::new(
-            options
-                .exclude
-                .iter()
-                .map(|it| (it.clone(), None))
-                .collect(),
-        ),
-        budget: Arc::clone(budget),
-    };
-    let mut planned =
-        plan(at, existing.as_ref(), &mut files, options, observer).map_err(with_remedy)?;
-    observer(Event::Plan(planned.plan.clone()))?;
-    let lengths = check_rows(&files, &planned, observer).map_err(with_remedy)?;
-    let raised = lengths.make_room(&mut planned.new);
-    planned.plan.notes.extend(raised);
-    let mut report = Report {
-        plan: planned.plan,
-        dry_run: options.dry_run,
-        written: 0,
-        skipped: 0,
-    };
-    if options.dry_run {
-        return Ok(report);
+}
+
+/// Where the rows come from.
+#[derive(Clone, Copy)]
+pub(crate) enum Source<'a> {
+    Tables(&'a [Input]),
+    Documents(&'a Documents),
+}
+
+/// All that describes an import, except its destination.
+pub(crate) struct Import<'a> {
+    pub(crate) source: Source<'a>,
+    /// Set if the stored rows that the files lack are deleted.
+    pub(crate) sync: Option<Confirm<'a>>,
+    pub(crate) options: &'a Options,
+    pub(crate) budget: &'a Arc<MemoryBudget>,
+    pub(crate) observer: Observer<'a>,
+}
+
+impl Import<'_> {
+    pub(crate) fn run(&self, destination: Destination<'_>) -> anyhow::Result<Report> {
+        let at = Collection {
+            server: &destination.server,
+            name: destination.name,
+        };
+        match destination.existing {
+            Some(old) if self.options.replace => replace::run(self, at, &old),
+            existing => self.fill(at, existing),
+        }
     }
 
-    let mut target = match existing {
-        Some(existing) => existing,
-        None => {
-            let created =
-                runtime.block_on(collection::create(at, planned.new, options, observer))?;
-            // The server describes what it had to guess about a model.
-            let functions = created.schema.functions_of(FunctionKind::TextEmbedding);
-            let described = functions.filter(|it| !it.description.is_empty());
-            report
-                .plan
-                .notes
-                .extend(described.map(|it| it.description.clone()));
-            created
+    /// Stores the rows in a collection, which is created unless it is `existing`.
+    pub(crate) fn fill(
+        &self,
+        at: Collection<'_>,
+        existing: Option<Existing>,
+    ) -> anyhow::Result<Report> {
+        let observer = self.observer;
+        let mut options = Cow::Borrowed(self.options);
+        let (mode, passages, mut files) = match self.source {
+            Source::Tables(inputs) => {
+                let mode = self.sync.map_or(Mode::Add, |_| Mode::Sync);
+                (mode, None, self.open(inputs)?)
+            }
+            Source::Documents(documents) => {
+                let passages = documents.split(existing.as_ref(), &options, observer)?;
+                if options.replace {
+                    Unreadable::refuse(&passages.unreadable)
+                        .context("nothing was replaced, because passages would be lost")?;
+                }
+                if existing.is_none() {
+                    options = Cow::Owned(documents::for_new_collection(&options));
+                }
+                let files = self.open(std::slice::from_ref(&passages.input))?;
+                (Mode::Passages, Some(passages), files)
+            }
+        };
+        let options = &*options;
+        let passages = passages.as_ref();
+        let mut planned = plan(at, existing.as_ref(), &mut files, mode, options, observer)
+            .map_err(with_remedy)?;
+        if let Some(passages) = passages {
+            planned.plan.notes.extend_from_slice(&passages.notes);
+            let tokens = pair(PASSAGE_TOKENS, passages.tokens.to_string());
+            planned.new.properties.push(tokens);
         }
-    };
-    target
-        .schema
-        .fields
-        .extend(planned.schema.field(NAMESPACE_COLUMN).cloned());
-    report
-        .plan
-        .notes
-        .extend(runtime.block_on(collection::create_indexes(at, planned.indexes))?);
-    report.plan.fields = planned.layout.fields(&target.schema, true);
-    if let Some(partition) = &options.partition {
-        runtime.block_on(collection::ensure_partition(at, partition))?;
-    }
-    match runtime.block_on(collection::make_searchable(
-        at,
-        &target.schema,
-        options,
-        observer,
-    )) {
-        Err(error) if report.plan.exists && collection::is_denied(&error) => {
-            report.plan.notes.push(format!(
-                "The collection is left indexed and loaded as it was, because {error}."
-            ));
+        observer(Event::Plan(planned.plan.clone()))?;
+        check_rows(&files, &mut planned, observer).map_err(with_remedy)?;
+        let target = if options.dry_run {
+            None
+        } else {
+            Some(Handle::current().block_on(self.prepare(at, existing, &mut planned))?)
+        };
+        let mut report = Report {
+            plan: planned.plan.clone(),
+            dry_run: options.dry_run,
+            written: 0,
+            skipped: 0,
+            changes: None,
+            unreadable: passages.map(|it| it.unreadable.clone()).unwrap_or_default(),
+        };
+        let writer = target.as_ref().map(|target| Writer {
+            at,
+            target,
+            files: &files,
+            options,
+            observer,
+        });
+        if mode != Mode::Add {
+            let comparison = Comparison {
+                at,
+                files: &files,
+                planned: &planned,
+                passages,
+                is_sync: self.sync.is_some(),
+                options,
+                observer,
+            };
+            self.write_difference(&comparison, writer.as_ref(), &mut report)?;
+        } else if let Some(writer) = writer.filter(|_| report.plan.rows > 0) {
+            writer.run(planned.has_keys, &mut report)?;
         }
-        other => other?,
+        Ok(report)
     }
-    let writer = Writer {
-        at,
-        target: &target,
-        files: &files,
-        options,
-        observer,
-    };
-    if report.plan.rows > 0 {
-        writer.run(planned.has_keys, &mut report)?;
+
+    fn open(&self, inputs: &[Input]) -> anyhow::Result<Files> {
+        let options = self.options;
+        let names = Vec::from_iter(inputs.iter().map(Input::name));
+        options.check_formats(&names)?;
+        (self.observer)(Stage::Reading.at(0, None))?;
+        let part = options.partition.as_ref().or(options.namespace.as_ref());
+        let excluded = options.exclude.iter().map(|it| (it.clone(), None));
+        Ok(Files {
+            csv: options.csv()?,
+            arrays: None,
+            json: Arc::new(options.json(&names)),
+            groups: Group::all(inputs, part.map_or("", String::as_str))?,
+            columns: Arc::new(excluded.collect()),
+            budget: Arc::clone(self.budget),
+        })
     }
-    Ok(report)
+
+    /// Creates what does not exist of the collection, its partition and its indexes, and loads it.
+    async fn prepare(
+        &self,
+        at: Collection<'_>,
+        existing: Option<Existing>,
+        planned: &mut Planned,
+    ) -> anyhow::Result<Existing> {
+        let options = self.options;
+        let plan = &mut planned.plan;
+        let mut target = match existing {
+            Some(existing) => existing,
+            None => {
+                let new = std::mem::take(&mut planned.new);
+                let created = collection::create(at, new, options, self.observer).await?;
+                // The server describes what it had to guess about a model.
+                let functions = created.schema.functions_of(FunctionKind::TextEmbedding);
+                let described = functions.filter(|it| !it.description.is_empty());
+                plan.notes
+                    .extend(described.map(|it| it.description.clone()));
+                // Only now is the dimension of a model's vectors known.
+                for field in &mut planned.schema.fields {
+                    field.dim = created
+                        .schema
+                        .field(&field.name)
+                        .map_or(field.dim, |it| it.dim);
+                }
+                created
+            }
+        };
+        let namespaces = planned.schema.field(NAMESPACE_COLUMN).cloned();
+        target.schema.fields.extend(namespaces);
+        let indexes = std::mem::take(&mut planned.indexes);
+        plan.notes
+            .extend(collection::create_indexes(at, indexes).await?);
+        plan.fields = planned.layout.fields(&target.schema, true);
+        if let Some(partition) = &options.partition {
+            collection::ensure_partition(at, partition).await?;
+        }
+        match collection::make_searchable(at, &target.schema, options, self.observer).await {
+            Err(error) if plan.exists && collection::is_denied(&error) => {
+                plan.notes.push(format!(
+                    "The collection is left indexed and loaded as it was, because {error}."
+                ));
+            }
+            other => other?,
+        }
+        Ok(target)
+    }
+
+    /// Counts what differs between the files and the stored rows. With a `writer`, also writes it.
+    fn write_difference(
+        &self,
+        comparison: &Comparison<'_>,
+        writer: Option<&Writer<'_>>,
+        report: &mut Report,
+    ) -> anyhow::Result<()> {
+        let difference = comparison.difference()?;
+        let changes = *report.changes.insert(difference.changes);
+        let deletion = self.sync.zip(difference.large_deletion(comparison.at.name));
+        let Some(writer) = writer else {
+            let note = deletion
+                .map(|(_, effect)| format!("{effect} That needs a confirmation, or --yes."));
+            report.plan.notes.extend(note);
+            return Ok(());
+        };
+        if let Some((confirm, effect)) = deletion {
+            confirm(&effect)?;
+        }
+        if let Some(passages) = comparison.passages {
+            remember_size(writer, passages)?;
+        }
+        report.written = changes.added + changes.changed;
+        report.skipped = changes.unchanged;
+        let sends_keys = comparison.planned.has_keys && report.written > 0;
+        writer.run_with(sends_keys, report, || comparison.apply(&difference))
+    }
+}
+
+/// Stores the size of the passages in the collection, unless it is there.
+fn remember_size(writer: &Writer<'_>, passages: &Passages) -> anyhow::Result<()> {
+    let tokens = passages.tokens.to_string();
+    let stored = kv::get(&writer.target.properties, PASSAGE_TOKENS);
+    if stored != Some(&tokens) {
+        let set = [(PASSAGE_TOKENS, tokens.as_str())];
+        let is_set = Handle::current().block_on(collection::alter(writer.at, &set, &[]))?;
+        // Otherwise the next run would cut all documents at the old size, and embed them again.
+        ensure!(
+            is_set || stored.is_none(),
+            "this user may not change the property {PASSAGE_TOKENS}: leave --passage-tokens out"
+        );
+    }
+    Ok(())
 }
 
 /// If the error is about a column that no field can hold (bytes within a struct, or plain texts
@@ -177,292 +308,4 @@ fn with_remedy(error: anyhow::Error) -> anyhow::Error {
         );
     }
     error
-}
-
-/// Imports into a new collection, which takes the name of the existing one only when it has all rows.
-fn replace(
-    at: Collection<'_>,
-    old_id: i64,
-    inputs: &[Input],
-    options: &Options,
-    budget: &Arc<MemoryBudget>,
-    observer: Observer<'_>,
-) -> anyhow::Result<Report> {
-    let runtime = Handle::current();
-    let name = format!("replacement_of_{old_id}");
-    let new = Collection { name: &name, ..at };
-    // An interrupted attempt may have had other files.
-    if !options.dry_run && runtime.block_on(collection::find(new))?.is_some() {
-        runtime.block_on(at.server.call(request!(DropCollectionRequest, new)))?;
-    }
-    let mut report = run(
-        at.server,
-        inputs,
-        &Options {
-            collection: Some(name.clone()),
-            ..options.clone()
-        },
-        budget,
-        observer,
-    )?;
-    at.name.clone_into(&mut report.plan.collection);
-    if !options.dry_run {
-        let rename = RenameCollectionRequest {
-            db_name: at.server.database.clone(),
-            old_name: name.clone(),
-            new_name: at.name.to_owned(),
-            ..Default::default()
-        };
-        runtime
-            .block_on(async {
-                at.server.call(request!(DropCollectionRequest, at)).await?;
-                at.server.call(rename).await
-            })
-            .with_context(|| {
-                format!(
-                    "the rows are in the collection {name}, which can't take the name {}",
-                    at.name
-                )
-            })?;
-    }
-    report.plan.notes.push("The earlier collection is replaced. Within the recovery window, `holdfast restore dropped` brings it back.".to_owned());
-    Ok(report)
-}
-
-struct Planned {
-    plan: Plan,
-    /// The schema and the properties to create the collection with, unless it exists.
-    new: wire::CollectionSchema,
-    schema: CollectionSchema,
-    /// The indexes that a new collection gets from an export.
-    indexes: Vec<collection::ExportedIndex>,
-    zone: Zone,
-    layout: Layout,
-    /// Whether the files have the primary key.
-    has_keys: bool,
-    /// Whether the collection is created with the schema of an export.
-    recreates_export: bool,
-}
-
-fn plan(
-    at: Collection<'_>,
-    existing: Option<&Existing>,
-    files: &mut Files,
-    options: &Options,
-    observer: Observer<'_>,
-) -> anyhow::Result<Planned> {
-    let exported = exported_schema(&files.open(&files.groups[0])?[0], &mut files.memory())?;
-    let may_be_key = |column: &str, is_first| match (existing, &options.key, &exported) {
-        (Some(Existing { schema, .. }), ..) => {
-            layout::field_for(column, schema, options) == Some(&*schema.primary().name)
-        }
-        (None, Some(key), _) => key == column,
-        (None, None, Some(schema)) => schema
-            .fields
-            .iter()
-            .any(|it| it.is_primary_key && it.name == column),
-        (None, None, None) => !options.generate_key && names::key_rank(column, is_first).is_some(),
-    };
-    let is_vector = |column: &str| {
-        let field = existing.and_then(|it| {
-            it.schema
-                .field(layout::field_for(column, &it.schema, options)?)
-        });
-        let declared = options
-            .types
-            .get(column)
-            .and_then(|it| types::parse(it).ok());
-        declared.as_ref().or(field.map(|it| &it.data_type)) == Some(&DataType::FLOAT_VECTOR)
-    };
-    let mut profile = Profile::read(files, &may_be_key, &is_vector, observer)?;
-    let mut notes = Vec::from_iter(join::join(files, &mut profile)?);
-    let namespace_column = namespaces::find_column(&profile, existing, options)?;
-    if let Some(column) = &namespace_column {
-        profile.find_duplicates_within(column, files, observer)?;
-    }
-    let is_export = exported.is_some();
-    let indexes = match (&exported, existing) {
-        (Some(exported), None) => collection::exported_indexes(exported, options)?,
-        _ => Vec::new(),
-    };
-    ensure!(
-        profile.rows > 0 || exported.is_some(),
-        "file {}: it has no rows",
-        files.groups[0].name
-    );
-    let mut empty = files.groups.iter().filter(|it| it.rows == 0);
-    if let Some(first) = empty.next() {
-        notes.push(format!(
-            "Files without rows: {}, such as {}.",
-            1 + empty.count(),
-            first.name
-        ));
-    }
-    if files.are_documents() {
-        notes.push(
-            "Each file is one row. If the rows are inside the files, name them with --rows."
-                .to_owned(),
-        );
-    }
-    layout::check_columns(&files.groups[0].name, &profile, options, &mut notes)?;
-    let mut new = wire::CollectionSchema::default();
-    let (mut schema, properties) = match existing {
-        Some(existing) => {
-            if options.analyzer.is_some() || options.model.is_some() {
-                notes.push(
-                    "The collection keeps the analyzer and the model that it has.".to_owned(),
-                );
-            }
-            (existing.schema.clone(), &existing.properties)
-        }
-        None => {
-            new = infer::schema(&profile, exported, options, &mut notes)?;
-            // Other properties of an exported collection, such as a TTL or quotas, are not about its rows.
-            new.properties
-                .retain(|it| it.key == TIMEZONE && options.timezone.is_none());
-            new.properties
-                .extend(options.timezone.iter().map(|it| pair(TIMEZONE, it)));
-            // The files are read by the schema that clients see, which has no stored key.
-            let is_empty_export = std::mem::take(&mut new.enable_namespace) && profile.rows == 0;
-            let schema = to_domain(&new)?;
-            if is_empty_export || namespace_column.is_some() || options.namespace.is_some() {
-                new.enable_namespace = true;
-                for field in &mut new.fields {
-                    field.is_partition_key = false;
-                    field.is_clustering_key = false;
-                }
-                notes.push(
-                    "The collection gets namespaces, so each read and write must name one."
-                        .to_owned(),
-                );
-            }
-            (schema, &new.properties)
-        }
-    };
-    let zone = Handle::current().block_on(collection::zone(at, properties))?;
-    ensure!(
-        options.timezone.as_ref().is_none_or(|it| it == zone.name()),
-        "--timezone: the collection exists, and has the zone {}",
-        zone.name()
-    );
-    if existing.is_none() && !is_export {
-        doubts::check(&profile, files, &schema, options, &mut notes)?;
-    }
-    if existing.is_none()
-        && is_export
-        && indexes.is_empty()
-        && options.metric.is_none()
-        && schema
-            .fields
-            .iter()
-            .any(|it| it.data_type.is_dense_vector())
-    {
-        notes.push("This export lists no indexes, so vectors are searched by COSINE. If the source had another metric, give it to --metric.".to_owned());
-    }
-    schema
-        .fields
-        .extend(namespace_column.map(|_| holdfast_client::namespaces::column()));
-    let layout = Layout::new(&profile, &schema, &zone, options, &mut notes)?;
-    files.columns = Arc::new(layout.changed.clone());
-    let key = schema.primary();
-    let key_column = layout
-        .column_of(&key.name)
-        .and_then(|it| profile.column(it));
-    if let Some(column) = key_column.filter(|_| key.auto_id) {
-        let name = &column.name;
-        ensure!(
-            existing.is_none()
-                || kv::get(properties, keys::FIRST_KEYS).is_some()
-                || kv::get(properties, GIVEN_KEYS)
-                    .is_some_and(|it| it.eq_ignore_ascii_case("true")),
-            "the collection generates its keys. Give the column {name:?} to --exclude, or set the property {GIVEN_KEYS} to keep its values"
-        );
-        ensure!(
-            column.values() == profile.rows,
-            "only some rows have the key {name:?}. Import them separately, or give the column to --exclude"
-        );
-    }
-    if key.auto_id {
-        if profile.rows > 0 {
-            new.properties
-                .extend([GIVEN_KEYS, TEMPORARY].map(|it| pair(it, "true")));
-        }
-        if key_column.is_none() {
-            new.properties.extend(keys::numbering(files));
-        } else {
-            new.properties.push(pair(keys::FIRST_KEYS, "none"));
-        }
-    }
-    if existing.is_some() {
-        notes.push(match key_column {
-            Some(_) => format!("Rows replace those with the same {}.", key.name),
-            None => "The rows have no key, so they are added, unless a file with exactly this content was imported before.".to_owned(),
-        });
-    }
-    Ok(Planned {
-        plan: Plan {
-            database: at.server.database.clone(),
-            collection: at.name.to_owned(),
-            exists: existing.is_some(),
-            rows: profile.rows,
-            fields: layout.fields(&schema, existing.is_some()),
-            notes,
-        },
-        has_keys: key_column.is_some(),
-        recreates_export: is_export && existing.is_none(),
-        new,
-        indexes,
-        schema,
-        zone,
-        layout,
-    })
-}
-
-/// Validates all rows by converting them as the server will.
-fn check_rows(files: &Files, planned: &Planned, observer: Observer<'_>) -> anyhow::Result<Lengths> {
-    let Planned { schema, zone, .. } = planned;
-    let allowed = if planned.recreates_export {
-        lengths::without_limits(schema)
-    } else {
-        schema.clone()
-    };
-    let mut lengths = Lengths::default();
-    let mut done = 0;
-    let total = Some(files.rows());
-    files.read(schema, u64::MAX, &mut |group, mut piece| {
-        lengths.measure(&piece.columns);
-        let checked = check_piece(
-            std::mem::take(&mut piece.columns),
-            piece.rows as usize,
-            &allowed,
-            zone,
-        );
-        checked.map_err(|failure| piece.locate(failure, &group.name))?;
-        done += u64::from(piece.rows);
-        Ok(observer(Stage::Checking.at(done, total))?)
-    })?;
-    Ok(lengths)
-}
-
-fn check_piece(
-    columns: Vec<FieldData>,
-    rows: usize,
-    schema: &CollectionSchema,
-    zone: &Zone,
-) -> Result<(), Failure> {
-    for field in &schema.fields {
-        let is_optional = field.nullable || field.auto_id || schema.function_of(field.id).is_some();
-        if !is_optional && !columns.iter().any(|it| it.field_name == field.top_name()) {
-            absent_column(field, 1)?;
-        }
-    }
-    namespaces::check_names(&columns)?;
-    for data in columns {
-        if let Some(parent) = schema.struct_named(&data.field_name) {
-            struct_to_columns(data, parent, schema, rows)?;
-        } else if let Some(field) = schema.field(&data.field_name).or(schema.dynamic()) {
-            to_column_in(data, field, rows, zone)?;
-        }
-    }
-    Ok(())
 }

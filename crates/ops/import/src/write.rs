@@ -19,7 +19,9 @@ use holdfast_proto::{
     },
 };
 use holdfast_row_files::Piece;
-use holdfast_types::{FunctionKind, ModelCause, counted, namespace::NAMESPACE_COLUMN};
+use holdfast_types::{
+    CollectionSchema, FunctionKind, ModelCause, counted, namespace::NAMESPACE_COLUMN,
+};
 use tokio::runtime::Handle;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -42,9 +44,15 @@ pub(crate) const TEMPORARY: &str = "import.allows_keys";
 const EMBEDDED_ROWS_MAX: u64 = 256;
 
 /// Whether a model server has refused the texts of a call, and not the call itself.
-fn is_refused_by_model(error: &anyhow::Error) -> bool {
+pub(crate) fn is_refused_by_model(error: &anyhow::Error) -> bool {
     let refused = error.downcast_ref::<Refused>();
     refused.is_some_and(|it| it.model_cause == Some(ModelCause::TextRefused))
+}
+
+/// Maximum rows per write to a collection with this schema.
+pub(crate) fn rows_max(schema: &CollectionSchema) -> u64 {
+    let mut functions = schema.functions_of(FunctionKind::TextEmbedding);
+    functions.next().map_or(u64::MAX, |_| EMBEDDED_ROWS_MAX)
 }
 
 /// Where primary keys come from.
@@ -92,11 +100,7 @@ impl Writer<'_> {
             Keys::Derived | Keys::Server => 0,
         };
         let mut next_checkpoint = total / CHECKPOINTS_MAX;
-        let embeds = schema
-            .functions_of(FunctionKind::TextEmbedding)
-            .next()
-            .is_some();
-        let rows_max = if embeds { EMBEDDED_ROWS_MAX } else { u64::MAX };
+        let rows_max = rows_max(schema);
         (self.observer)(Stage::Writing.at(0, Some(total)))?;
         let written = self.files.read(schema, rows_max, &mut |group, mut piece| {
             let rows = u64::from(piece.rows);
@@ -135,8 +139,33 @@ impl Writer<'_> {
             let note = "Rows of an earlier run stay as they are, even if it had other flags. To read them differently, name a new --collection.";
             report.plan.notes.push(note.to_owned());
         }
+        self.remove(leftovers, report)
+    }
+
+    /// Lets `write` store rows in its own way, with keys from the files if it `sends_keys`. Afterwards no
+    /// import is unfinished.
+    pub(crate) fn run_with(
+        &self,
+        sends_keys: bool,
+        report: &mut Report,
+        write: impl FnOnce() -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        let has = |key| kv::get(&self.target.properties, key).is_some();
+        let mut leftovers = BTreeSet::from_iter(has(CHECKPOINT).then_some(CHECKPOINT));
+        if has(TEMPORARY) {
+            leftovers.extend([GIVEN_KEYS, TEMPORARY]);
+        }
+        if sends_keys {
+            Handle::current().block_on(self.choose_keys(true, &mut leftovers))?;
+        }
+        write()?;
+        self.remove(leftovers, report)
+    }
+
+    /// Removes the properties that only a running import needs.
+    fn remove(&self, leftovers: BTreeSet<&str>, report: &mut Report) -> anyhow::Result<()> {
         let leftovers = Vec::from_iter(leftovers);
-        if !leftovers.is_empty() && !runtime.block_on(alter(self.at, &[], &leftovers))? {
+        if !leftovers.is_empty() && !Handle::current().block_on(alter(self.at, &[], &leftovers))? {
             report.plan.notes.push(format!(
                 "The server has refused to remove the properties {leftovers:?}."
             ));

@@ -129,7 +129,7 @@ pub const ARROWS: &[(&str, &str)] = &[
     ("client", "types proto"),
     ("copy", "proto client types"),
     // Runs in the command and in the server, so it may only be a client.
-    ("import", "types runtime proto row-files client"),
+    ("import", "types runtime proto row-files client copy"),
     ("admin", "*"),
     ("commands", "types runtime proto meta client admin region"),
     // The only crate that knows Kubernetes.

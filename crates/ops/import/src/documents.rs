@@ -1,0 +1,239 @@
+//! Turns documents into passages, which are then imported like the rows of a JSON Lines file.
+//!
+//! Documents are outside input. Each is read by itself and within limits, and one that can't be read
+//! does not stop the others.
+//!
+//! | module     | responsibility                                  |
+//! |------------|-------------------------------------------------|
+//! | `listing`  | which files are documents, and their paths      |
+//! | `markdown` | the text and the headings of Markdown           |
+//! | `html`     | the text and the headings of HTML               |
+//! | `pdf`      | the pages of a PDF file, from `pdftotext`       |
+//! | `outline`  | collects text under its headings                |
+//! | `cuts`     | where a long text is cut into passages          |
+
+mod cuts;
+mod html;
+mod listing;
+mod markdown;
+mod outline;
+mod pdf;
+
+use std::{
+    borrow::Cow,
+    collections::HashSet,
+    fs::File,
+    io::{BufWriter, Read, Write},
+    ops::RangeInclusive,
+    sync::Arc,
+};
+
+use anyhow::{Context, bail, ensure};
+use encoding_rs::Encoding;
+use holdfast_proto::kv;
+use holdfast_types::FunctionKind;
+use serde_json::json;
+use tempfile::NamedTempFile;
+
+pub(crate) use listing::{Format, Listing};
+use outline::{Outline, Passage};
+
+use crate::{
+    Input, LocalFile, Options, Stage, Unreadable, collection::Existing, hive::Constants,
+    report::Observer,
+};
+
+/// The column with the path of a passage's document.
+pub(crate) const PATH: &str = "path";
+/// The column with the page of a passage. It is null unless the document is a PDF file.
+pub(crate) const PAGE: &str = "page";
+const HEADING: &str = "heading";
+const TEXT: &str = "text";
+
+/// Collection property: the size of its passages. Later imports cut documents in the same way.
+pub(crate) const PASSAGE_TOKENS: &str = "import.passage_tokens";
+/// How many tokens the default model reads.
+const TOKENS_DEFAULT: usize = 256;
+/// The possible sizes of passages. The largest fits a `VarChar` field.
+pub(crate) const TOKENS: RangeInclusive<usize> = 32..=4_096;
+/// Maximum size of a text or HTML file, and of the text in a PDF file.
+const TEXT_BYTES_MAX: u64 = 16 << 20;
+
+/// The documents of an import, and how to read them.
+pub(crate) struct Documents {
+    pub(crate) listing: Listing,
+    /// The encoding of the files that are not UTF-8.
+    pub(crate) encoding: Option<&'static Encoding>,
+    /// The size of passages, if the user has chosen one.
+    pub(crate) tokens: Option<usize>,
+}
+
+/// The passages of all documents that could be read.
+pub(crate) struct Passages {
+    /// A temporary file with a row for each passage.
+    pub(crate) input: Input,
+    /// The size at which the documents were cut.
+    pub(crate) tokens: usize,
+    /// The paths of the documents that were read.
+    pub(crate) read: HashSet<String>,
+    pub(crate) unreadable: Vec<Unreadable>,
+    pub(crate) notes: Vec<String>,
+}
+
+impl Documents {
+    /// Reads all documents, and cuts them into passages for this collection.
+    pub(crate) fn split(
+        &self,
+        existing: Option<&Existing>,
+        options: &Options,
+        observer: Observer<'_>,
+    ) -> anyhow::Result<Passages> {
+        let tokens = self.tokens.unwrap_or_else(|| tokens_for(existing, options));
+        let temporary =
+            NamedTempFile::new().context("cannot create a temporary file: set TMPDIR")?;
+        let mut rows = BufWriter::new(temporary.as_file());
+        let mut read = HashSet::new();
+        let mut unreadable = self.listing.unreadable.clone();
+        let mut empty = Vec::new();
+        let total = Some(self.listing.documents.len() as u64);
+        for (done, (path, document)) in (0..).zip(&self.listing.documents) {
+            observer(Stage::Splitting.at(done, total))?;
+            match self.passages_of(document, tokens) {
+                Ok(passages) => {
+                    write_rows(path, &passages, &mut rows)
+                        .context("cannot write a temporary file: set TMPDIR")?;
+                    empty.extend(passages.is_empty().then_some(path));
+                    read.insert(path.clone());
+                }
+                Err(error) => unreadable.push(Unreadable {
+                    path: path.clone(),
+                    reason: format!("{error:#}"),
+                }),
+            }
+        }
+        rows.flush()
+            .context("cannot write a temporary file: set TMPDIR")?;
+        drop(rows);
+        let mut notes = Vec::from_iter(empty.first().map(|first| {
+            let count = empty.len();
+            format!("Documents without text have no passages: {count}, such as {first}.")
+        }));
+        if existing.is_some() && !unreadable.is_empty() {
+            notes.push("Files that can't be read keep the passages that they have.".to_owned());
+        }
+        if existing.is_none() && read.len() == empty.len() {
+            Unreadable::refuse(&unreadable)?;
+            bail!("no document has any text; a scanned one needs text recognition first");
+        }
+        let input = Input::Local(LocalFile {
+            name: "passages.jsonl".to_owned(),
+            path: temporary.path().to_owned(),
+            constants: Constants::new(),
+            _copy: Some(Arc::new(temporary.into_temp_path())),
+        });
+        Ok(Passages {
+            input,
+            tokens,
+            read,
+            unreadable,
+            notes,
+        })
+    }
+
+    fn passages_of(
+        &self,
+        document: &listing::Document,
+        tokens: usize,
+    ) -> anyhow::Result<Vec<Passage>> {
+        let bytes_max = match document.format {
+            Format::Text | Format::Html => TEXT_BYTES_MAX,
+            Format::Markdown => markdown::BYTES_MAX,
+            Format::Pdf => pdf::BYTES_MAX,
+        };
+        let too_large = || format!("it has more than {} MiB: divide it", bytes_max >> 20);
+        let file = File::open(&document.file)?;
+        ensure!(file.metadata()?.len() <= bytes_max, too_large());
+        let mut bytes = Vec::new();
+        // The file may be growing.
+        file.take(bytes_max + 1).read_to_end(&mut bytes)?;
+        ensure!(bytes.len() as u64 <= bytes_max, too_large());
+
+        let mut outline = Outline::new(tokens);
+        match document.format {
+            Format::Text => outline.add(&decode(&bytes, self.encoding)?),
+            Format::Markdown => markdown::read(&decode(&bytes, self.encoding)?, &mut outline),
+            Format::Html => {
+                let encoding = html::declared_encoding(&bytes).or(self.encoding);
+                html::read(&decode(&bytes, encoding)?, &mut outline);
+            }
+            Format::Pdf => pdf::read(&bytes, &mut outline)?,
+        }
+        outline.finish()
+    }
+}
+
+/// The size of the passages that a collection has, or else one that its models read completely.
+fn tokens_for(existing: Option<&Existing>, options: &Options) -> usize {
+    const MODEL_TOKENS: &str = "max_tokens";
+    let number = |text: &str| text.parse::<usize>().ok();
+    let stored = existing.and_then(|it| kv::get(&it.properties, PASSAGE_TOKENS));
+    let of_models = existing
+        .into_iter()
+        .flat_map(|it| it.schema.functions_of(FunctionKind::TextEmbedding))
+        .flat_map(|it| &it.params)
+        .filter(|(key, _)| key == MODEL_TOKENS)
+        .map(|(_, value)| value)
+        .chain(options.model_params.get(MODEL_TOKENS))
+        .filter_map(|it| number(it));
+    let fitting = of_models.fold(TOKENS_DEFAULT, usize::min);
+    let tokens = stored.and_then(number).unwrap_or(fitting);
+    tokens.clamp(*TOKENS.start(), *TOKENS.end())
+}
+
+/// Completes the options for a new collection of passages. Its types must not depend on what the
+/// first documents happen to say.
+pub(crate) fn for_new_collection(options: &Options) -> Options {
+    let mut options = options.clone();
+    for (column, data_type) in [
+        (PATH, "varchar"),
+        (HEADING, "varchar"),
+        (PAGE, "int64"),
+        (TEXT, "varchar"),
+    ] {
+        let given = options.types.entry(column.to_owned());
+        given.or_insert_with(|| data_type.to_owned());
+    }
+    if options.text.is_empty() && options.embed.is_empty() {
+        options.text.push(TEXT.to_owned());
+    }
+    options
+}
+
+fn write_rows(path: &str, passages: &[Passage], to: &mut impl Write) -> std::io::Result<()> {
+    for (position, passage) in passages.iter().enumerate() {
+        let row = json!({
+            PATH: path,
+            HEADING: *passage.heading,
+            PAGE: passage.page,
+            "position": position,
+            TEXT: passage.text,
+        });
+        writeln!(to, "{row}")?;
+    }
+    Ok(())
+}
+
+/// Decodes a file by its byte order mark, or else as UTF-8, or else with the `fallback`. All its lines
+/// then end alike.
+fn decode(bytes: &[u8], fallback: Option<&'static Encoding>) -> anyhow::Result<String> {
+    let as_text = |encoding: &'static Encoding, start: usize| {
+        let text = encoding.decode_without_bom_handling_and_without_replacement(&bytes[start..]);
+        text.filter(|it: &Cow<'_, str>| !it.contains('\0'))
+    };
+    let text = match Encoding::for_bom(bytes) {
+        Some((encoding, start)) => as_text(encoding, start),
+        None => as_text(encoding_rs::UTF_8, 0).or_else(|| as_text(fallback?, 0)),
+    };
+    let text = text.context("it is binary, or not UTF-8: if it is text, give its --encoding")?;
+    Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
+}

@@ -1,0 +1,129 @@
+//! Reads the pages of a PDF file with the program `pdftotext`. A separate process can be limited in
+//! time and memory, and its crash costs only one document.
+
+use std::{io, os::unix::process::ExitStatusExt, process::Stdio, time::Duration};
+
+use anyhow::{Context, bail, ensure};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    process::{Child, Command},
+    runtime::Handle,
+    time::timeout,
+};
+
+use super::{TEXT_BYTES_MAX, outline::Outline};
+
+/// Maximum size of a file.
+pub(super) const BYTES_MAX: u64 = 128 << 20;
+const CPU_SECONDS_MAX: u64 = 20;
+const MEMORY_BYTES_MAX: u64 = 1 << 30;
+/// How long a conversion may take on a busy machine.
+const WAIT_MAX: Duration = Duration::from_secs(120);
+/// How much of the program's complaints is kept.
+const COMPLAINT_BYTES_MAX: u64 = 4 << 10;
+/// Readers of PDF accept the signature anywhere in this many bytes.
+const SIGNATURE_BYTES: usize = 1_024;
+
+pub(super) fn read(pdf: &[u8], outline: &mut Outline) -> anyhow::Result<()> {
+    let start = &pdf[..pdf.len().min(SIGNATURE_BYTES)];
+    ensure!(
+        start.windows(5).any(|it| it == b"%PDF-"),
+        "it does not begin like a PDF file"
+    );
+    let converting = async { timeout(WAIT_MAX, Box::pin(convert(pdf))).await };
+    let Ok(text) = Handle::current().block_on(converting) else {
+        bail!("pdftotext has not ended within {WAIT_MAX:?}: divide the file");
+    };
+    // A form feed ends each page.
+    for (number, page) in (1..).zip(text?.split('\x0c')) {
+        outline.begin_page(number);
+        outline.add(page);
+    }
+    Ok(())
+}
+
+async fn convert(pdf: &[u8]) -> anyhow::Result<String> {
+    let spawned = Command::new("pdftotext")
+        .args(["-enc", "UTF-8", "-", "-"])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn();
+    let mut child = match spawned {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            bail!("PDF files need the program pdftotext: install the package poppler-utils")
+        }
+        other => other.context("cannot run pdftotext")?,
+    };
+    // The program has no input yet, so the limits apply to all its work.
+    limit(&child).context("cannot limit the resources of pdftotext")?;
+    let mut input = child.stdin.take().expect("it is piped");
+    let output = child.stdout.take().expect("it is piped");
+    let mut errors = child.stderr.take().expect("it is piped");
+    let feeding = async move {
+        // If the program has ended early, its status says why.
+        drop(input.write_all(pdf).await);
+        anyhow::Ok(())
+    };
+    let reading = async {
+        let mut text = Vec::new();
+        let mut output = output.take(TEXT_BYTES_MAX + 1);
+        output.read_to_end(&mut text).await?;
+        ensure!(
+            text.len() as u64 <= TEXT_BYTES_MAX,
+            "it has more than {} MiB of text: divide it",
+            TEXT_BYTES_MAX >> 20
+        );
+        Ok(String::from_utf8_lossy(&text).into_owned())
+    };
+    let listening = async {
+        let mut complaints = Vec::new();
+        let mut first = (&mut errors).take(COMPLAINT_BYTES_MAX);
+        first.read_to_end(&mut complaints).await?;
+        tokio::io::copy(&mut errors, &mut tokio::io::sink()).await?;
+        anyhow::Ok(String::from_utf8_lossy(&complaints).into_owned())
+    };
+    let ((), text, complaints) = tokio::try_join!(feeding, reading, listening)?;
+    let status = child.wait().await?;
+    if let Some(signal) = status.signal() {
+        bail!(
+            "pdftotext was ended by signal {signal}: the file is damaged, or needs more than {CPU_SECONDS_MAX} s of CPU time or {} MiB of memory",
+            MEMORY_BYTES_MAX >> 20
+        );
+    }
+    // The program also complains about flaws that it works around.
+    let complaint = complaints.lines().rfind(|it| it.contains("Error"));
+    let has_failed = !status.success() || (complaint.is_some() && text.trim().is_empty());
+    ensure!(
+        !has_failed,
+        "pdftotext can't read it: {}",
+        complaint.map_or_else(|| status.to_string(), str::to_owned)
+    );
+    Ok(text)
+}
+
+#[cfg(target_os = "linux")]
+fn limit(child: &Child) -> anyhow::Result<()> {
+    use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
+    let pid = child.id().and_then(|it| Pid::from_raw(it.cast_signed()));
+    let pid = pid.context("it has ended")?;
+    for (resource, wanted) in [
+        (Resource::Cpu, CPU_SECONDS_MAX),
+        (Resource::As, MEMORY_BYTES_MAX),
+        (Resource::Core, 0),
+    ] {
+        // An inherited limit that is lower can't be raised.
+        let inherited = getrlimit(resource).current.unwrap_or(u64::MAX);
+        let current = Some(wanted.min(inherited));
+        let maximum = current;
+        prlimit(Some(pid), resource, Rlimit { current, maximum })?;
+    }
+    Ok(())
+}
+
+/// Only Linux lets a process limit another. Elsewhere, [`WAIT_MAX`] and the size of the text do.
+#[cfg(not(target_os = "linux"))]
+fn limit(_: &Child) -> anyhow::Result<()> {
+    Ok(())
+}

@@ -1,0 +1,314 @@
+//! Plans an import: the schema, which column fills which field, and whether all rows fit.
+
+use std::sync::Arc;
+
+use anyhow::ensure;
+use holdfast_client::server::Collection;
+use holdfast_proto::{
+    field_data::{absent_column, struct_to_columns, to_column_in},
+    kv::{self, pair},
+    milvus::schema::{self as wire, FieldData},
+    schema::to_domain,
+};
+use holdfast_row_files::exported_schema;
+use holdfast_types::{CollectionSchema, DataType, Failure, Zone};
+use tokio::runtime::Handle;
+
+use crate::{
+    Options, Plan, Stage,
+    collection::{self, Existing, TIMEZONE},
+    documents::PAGE,
+    doubts,
+    empty_texts::{self, EmptyTexts},
+    files::Files,
+    infer, join,
+    keys::{self, GIVEN_KEYS},
+    layout::{self, Layout},
+    lengths::{self, Lengths},
+    names, namespaces,
+    profile::Profile,
+    report::Observer,
+    types,
+    write::TEMPORARY,
+};
+
+/// What an import does with the rows that are stored.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mode {
+    /// The rows of tables are added to them.
+    Add,
+    /// They are made equal to the rows of tables.
+    Sync,
+    /// They are compared with the passages of documents.
+    Passages,
+}
+
+/// What an import has found out before it changes anything.
+pub(crate) struct Planned {
+    pub(crate) plan: Plan,
+    /// The schema and the properties to create the collection with, unless it exists.
+    pub(crate) new: wire::CollectionSchema,
+    pub(crate) schema: CollectionSchema,
+    /// The indexes that a new collection gets from an export.
+    pub(crate) indexes: Vec<collection::ExportedIndex>,
+    pub(crate) zone: Zone,
+    pub(crate) layout: Layout,
+    /// Whether the files have the primary key.
+    pub(crate) has_keys: bool,
+    /// Whether the collection is created with the schema of an export.
+    recreates_export: bool,
+}
+
+/// Profiles the files, and finds the schema that holds them.
+pub(crate) fn plan(
+    at: Collection<'_>,
+    existing: Option<&Existing>,
+    files: &mut Files,
+    mode: Mode,
+    options: &Options,
+    observer: Observer<'_>,
+) -> anyhow::Result<Planned> {
+    let exported = exported_schema(&files.open(&files.groups[0])?[0], &mut files.memory())?;
+    let may_be_key = |column: &str, is_first| match (existing, &options.key, &exported) {
+        (Some(Existing { schema, .. }), ..) => {
+            layout::field_for(column, schema, options) == Some(&*schema.primary().name)
+        }
+        (None, Some(key), _) => key == column,
+        (None, None, Some(schema)) => schema
+            .fields
+            .iter()
+            .any(|it| it.is_primary_key && it.name == column),
+        (None, None, None) => !options.generate_key && names::key_rank(column, is_first).is_some(),
+    };
+    let is_vector = |column: &str| {
+        let field = existing.and_then(|it| {
+            it.schema
+                .field(layout::field_for(column, &it.schema, options)?)
+        });
+        let declared = options
+            .types
+            .get(column)
+            .and_then(|it| types::parse(it).ok());
+        declared.as_ref().or(field.map(|it| &it.data_type)) == Some(&DataType::FLOAT_VECTOR)
+    };
+    let mut profile = Profile::read(files, &may_be_key, &is_vector, observer)?;
+    let mut notes = Vec::from_iter(join::join(files, &mut profile)?);
+    let namespace_column = namespaces::find_column(&profile, existing, options)?;
+    if let Some(column) = &namespace_column {
+        ensure!(
+            mode == Mode::Add,
+            "the column {column:?} names the namespace of each row, but rows are compared in one namespace at a time: give its rows alone with --namespace, and the column to --exclude"
+        );
+        profile.find_duplicates_within(column, files, observer)?;
+    }
+    let is_export = exported.is_some();
+    let indexes = match (&exported, existing) {
+        (Some(exported), None) => collection::exported_indexes(exported, options)?,
+        _ => Vec::new(),
+    };
+    // Files without rows say that the stored ones are gone.
+    let is_emptied = profile.rows == 0 && existing.is_some() && mode != Mode::Add;
+    ensure!(
+        profile.rows > 0 || exported.is_some() || is_emptied,
+        "file {}: it has no rows",
+        files.groups[0].name
+    );
+    let mut empty = files.groups.iter().filter(|it| it.rows == 0);
+    if let Some(first) = empty.next().filter(|_| mode != Mode::Passages) {
+        notes.push(format!(
+            "Files without rows: {}, such as {}.",
+            1 + empty.count(),
+            first.name
+        ));
+    }
+    if files.are_documents() {
+        notes.push(
+            "Each file is one row. If the rows are inside the files, name them with --rows."
+                .to_owned(),
+        );
+    }
+    if !is_emptied {
+        layout::check_columns(&files.groups[0].name, &profile, options, &mut notes)?;
+    }
+    let mut new = wire::CollectionSchema::default();
+    let (mut schema, properties) = match existing {
+        Some(existing) => {
+            if options.analyzer.is_some() || options.model.is_some() {
+                notes.push(
+                    "The collection keeps the analyzer and the model that it has.".to_owned(),
+                );
+            }
+            (existing.schema.clone(), &existing.properties)
+        }
+        None => {
+            new = infer::schema(&profile, exported, options, &mut notes)?;
+            // Later runs will bring other rows.
+            match mode {
+                Mode::Add => {}
+                Mode::Sync => empty_texts::allow(&mut new),
+                Mode::Passages => {
+                    let page = options.rename.get(PAGE).map_or(PAGE, String::as_str);
+                    let fields = new.fields.iter_mut().filter(|it| it.name == page);
+                    fields.for_each(|it| it.nullable = true);
+                }
+            }
+            // Other properties of an exported collection, such as a TTL or quotas, are not about its rows.
+            new.properties
+                .retain(|it| it.key == TIMEZONE && options.timezone.is_none());
+            new.properties
+                .extend(options.timezone.iter().map(|it| pair(TIMEZONE, it)));
+            // The files are read by the schema that clients see, which has no stored key.
+            let is_empty_export = std::mem::take(&mut new.enable_namespace) && profile.rows == 0;
+            let schema = to_domain(&new)?;
+            if is_empty_export || namespace_column.is_some() || options.namespace.is_some() {
+                new.enable_namespace = true;
+                for field in &mut new.fields {
+                    field.is_partition_key = false;
+                    field.is_clustering_key = false;
+                }
+                notes.push(
+                    "The collection gets namespaces, so each read and write must name one."
+                        .to_owned(),
+                );
+            }
+            (schema, &new.properties)
+        }
+    };
+    let zone = Handle::current().block_on(collection::zone(at, properties))?;
+    ensure!(
+        options.timezone.as_ref().is_none_or(|it| it == zone.name()),
+        "--timezone: the collection exists, and has the zone {}",
+        zone.name()
+    );
+    if existing.is_none() && !is_export {
+        doubts::check(&profile, files, &schema, options, &mut notes)?;
+    }
+    if existing.is_none()
+        && is_export
+        && indexes.is_empty()
+        && options.metric.is_none()
+        && schema
+            .fields
+            .iter()
+            .any(|it| it.data_type.is_dense_vector())
+    {
+        notes.push("This export lists no indexes, so vectors are searched by COSINE. If the source had another metric, give it to --metric.".to_owned());
+    }
+    schema
+        .fields
+        .extend(namespace_column.map(|_| holdfast_client::namespaces::column()));
+    let layout = Layout::new(&profile, &schema, &zone, options, &mut notes)?;
+    files.columns = Arc::new(layout.changed.clone());
+    let key = schema.primary();
+    let key_column = layout
+        .column_of(&key.name)
+        .and_then(|it| profile.column(it));
+    if let Some(column) = key_column.filter(|_| key.auto_id) {
+        let name = &column.name;
+        ensure!(
+            existing.is_none()
+                || kv::get(properties, keys::FIRST_KEYS).is_some()
+                || kv::get(properties, GIVEN_KEYS)
+                    .is_some_and(|it| it.eq_ignore_ascii_case("true")),
+            "the collection generates its keys. Give the column {name:?} to --exclude, or set the property {GIVEN_KEYS} to keep its values"
+        );
+        ensure!(
+            column.values() == profile.rows,
+            "only some rows have the key {name:?}. Import them separately, or give the column to --exclude"
+        );
+    }
+    if key.auto_id && mode != Mode::Add {
+        new.properties.push(pair(keys::FIRST_KEYS, "none"));
+    } else if key.auto_id {
+        if profile.rows > 0 {
+            new.properties
+                .extend([GIVEN_KEYS, TEMPORARY].map(|it| pair(it, "true")));
+        }
+        if key_column.is_none() {
+            new.properties.extend(keys::numbering(files));
+        } else {
+            new.properties.push(pair(keys::FIRST_KEYS, "none"));
+        }
+    }
+    if existing.is_some() && mode == Mode::Add {
+        notes.push(match key_column {
+            Some(_) => format!("Rows replace those with the same {}.", key.name),
+            None => "The rows have no key, so they are added, unless a file with exactly this content was imported before.".to_owned(),
+        });
+    }
+    Ok(Planned {
+        plan: Plan {
+            database: at.server.database.clone(),
+            collection: at.name.to_owned(),
+            exists: existing.is_some(),
+            rows: profile.rows,
+            fields: layout.fields(&schema, existing.is_some()),
+            notes,
+        },
+        has_keys: key_column.is_some(),
+        recreates_export: is_export && existing.is_none(),
+        new,
+        indexes,
+        schema,
+        zone,
+        layout,
+    })
+}
+
+/// Validates all rows by converting them as the server will, and adds what it has noticed to the plan.
+pub(crate) fn check_rows(
+    files: &Files,
+    planned: &mut Planned,
+    observer: Observer<'_>,
+) -> anyhow::Result<()> {
+    let Planned { schema, zone, .. } = &*planned;
+    let allowed = if planned.recreates_export {
+        lengths::without_limits(schema)
+    } else {
+        schema.clone()
+    };
+    let mut lengths = Lengths::default();
+    let mut empty_texts = EmptyTexts::new(schema);
+    let mut done = 0;
+    let total = Some(files.rows());
+    files.read(schema, u64::MAX, &mut |group, mut piece| {
+        lengths.measure(&piece.columns);
+        empty_texts.count(&piece);
+        let checked = check_piece(
+            std::mem::take(&mut piece.columns),
+            piece.rows as usize,
+            &allowed,
+            zone,
+        );
+        checked.map_err(|failure| piece.locate(failure, &group.name))?;
+        done += u64::from(piece.rows);
+        Ok(observer(Stage::Checking.at(done, total))?)
+    })?;
+    let notes = &mut planned.plan.notes;
+    notes.extend(lengths.make_room(&mut planned.new));
+    notes.extend(empty_texts.notes());
+    Ok(())
+}
+
+fn check_piece(
+    columns: Vec<FieldData>,
+    rows: usize,
+    schema: &CollectionSchema,
+    zone: &Zone,
+) -> Result<(), Failure> {
+    for field in &schema.fields {
+        let is_optional = field.nullable || field.auto_id || schema.function_of(field.id).is_some();
+        if !is_optional && !columns.iter().any(|it| it.field_name == field.top_name()) {
+            absent_column(field, 1)?;
+        }
+    }
+    namespaces::check_names(&columns)?;
+    for data in columns {
+        if let Some(parent) = schema.struct_named(&data.field_name) {
+            struct_to_columns(data, parent, schema, rows)?;
+        } else if let Some(field) = schema.field(&data.field_name).or(schema.dynamic()) {
+            to_column_in(data, field, rows, zone)?;
+        }
+    }
+    Ok(())
+}

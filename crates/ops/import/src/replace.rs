@@ -1,0 +1,91 @@
+//! Replaces a collection: the rows go into a new one, which takes the name of the old one when it has
+//! them all.
+
+use anyhow::Context;
+use holdfast_client::{request, server::Collection};
+use holdfast_proto::{
+    kv::REPLACES,
+    milvus::{common::MsgBase, milvus::RenameCollectionRequest},
+};
+use tokio::runtime::Handle;
+
+use crate::{
+    Report,
+    collection::{self, Existing},
+    steps::Import,
+};
+
+/// What a server answers if it takes the request for a plain rename.
+const NAME_IS_TAKEN: &str = "duplicated new collection name";
+
+pub(crate) fn run(
+    import: &Import<'_>,
+    at: Collection<'_>,
+    old: &Existing,
+) -> anyhow::Result<Report> {
+    let runtime = Handle::current();
+    // The user may have given an alias.
+    let at = Collection {
+        name: &old.name,
+        ..at
+    };
+    let name = format!("replacement_of_{}", old.id);
+    let new = Collection { name: &name, ..at };
+    let is_dry_run = import.options.dry_run;
+    // An interrupted attempt may have had other files.
+    if !is_dry_run && runtime.block_on(collection::find(new))?.is_some() {
+        runtime.block_on(at.server.call(request!(DropCollectionRequest, new)))?;
+    }
+    let mut report = import.fill(new, None)?;
+    at.name.clone_into(&mut report.plan.collection);
+    if !is_dry_run {
+        let note = runtime.block_on(exchange(new, at)).with_context(|| {
+            format!(
+                "the rows are in the collection {name}, which can't take the name {}",
+                at.name
+            )
+        })?;
+        report.plan.notes.extend(note);
+    }
+    report.plan.notes.push(format!(
+        "The earlier collection is replaced. Within the recovery window, `holdfast restore dropped {} --as NAME` brings it back.",
+        at.name
+    ));
+    Ok(report)
+}
+
+/// Gives `new` the name and the aliases of `old`, which is dropped. Returns a note if the server could
+/// not do that at one moment.
+async fn exchange(new: Collection<'_>, old: Collection<'_>) -> anyhow::Result<Option<String>> {
+    let server = new.server;
+    let id_of = async |at| anyhow::Ok(collection::find(at).await?.map(|it| it.id));
+    let id = id_of(new).await?.context("it was dropped meanwhile")?;
+    let rename = RenameCollectionRequest {
+        db_name: server.database.clone(),
+        old_name: new.name.to_owned(),
+        new_name: old.name.to_owned(),
+        ..Default::default()
+    };
+    let replace = RenameCollectionRequest {
+        base: Some(MsgBase {
+            properties: [(REPLACES.to_owned(), "true".to_owned())].into(),
+            ..MsgBase::default()
+        }),
+        ..rename.clone()
+    };
+    let Err(refused) = server.ask(replace).await? else {
+        return Ok(None);
+    };
+    match id_of(old).await? {
+        // The call was repeated because its first answer was lost.
+        Some(holder) if holder == id => Ok(None),
+        // The old collection was dropped meanwhile.
+        None => server.call(rename).await.map(|_| None),
+        Some(_) if refused.to_string().contains(NAME_IS_TAKEN) => {
+            server.call(request!(DropCollectionRequest, old)).await?;
+            server.call(rename).await?;
+            Ok(Some("This server can't exchange two collections, so the name was missing for a moment. Holdfast can after release 0.5.0.".to_owned()))
+        }
+        Some(_) => Err(refused.into()),
+    }
+}

@@ -1,0 +1,208 @@
+//! Makes the stored rows equal to those of the files, with the fewest calls to a model.
+//!
+//! Nothing is remembered between runs: each compares the files with the rows as they are. So an
+//! interrupted run is continued by the next one, and writes of other clients are noticed.
+//!
+//! | module     | responsibility                                            |
+//! |------------|-----------------------------------------------------------|
+//! | `values`   | the values of rows as the server stores them, and hashes  |
+//! | `matching` | which stored row belongs to which row of the files        |
+//! | `apply`    | inserts, updates and deletes                              |
+
+mod apply;
+mod matching;
+mod values;
+
+use std::collections::HashSet;
+
+use anyhow::Context;
+use holdfast_client::{request, server::Collection};
+use holdfast_copy::{Key, Pages, Part, Rows, keys_of};
+use holdfast_types::counted;
+use tokio::runtime::Handle;
+
+use crate::{
+    Changes, Options, Stage,
+    documents::{PATH, Passages},
+    files::Files,
+    layout::field_for,
+    plan::Planned,
+    report::Observer,
+};
+use matching::{Action, Matcher};
+use values::{Compared, Digest, texts_in};
+
+/// The rows of the files, and the stored rows that they stand for.
+pub(crate) struct Comparison<'a> {
+    pub(crate) at: Collection<'a>,
+    pub(crate) files: &'a Files,
+    pub(crate) planned: &'a Planned,
+    /// The documents that the rows come from, if any.
+    pub(crate) passages: Option<&'a Passages>,
+    /// Whether the files stand for all rows. Otherwise each document stands only for its own passages.
+    pub(crate) is_sync: bool,
+    pub(crate) options: &'a Options,
+    pub(crate) observer: Observer<'a>,
+}
+
+/// What has to be done to make the stored rows equal to the files.
+pub(crate) struct Difference {
+    /// What to do with each row of the files.
+    actions: Vec<Action>,
+    /// The keys of the stored rows that the files lack.
+    gone: Vec<Key>,
+    /// The number of stored rows.
+    stored: u64,
+    pub(crate) changes: Changes,
+}
+
+impl Difference {
+    /// The effect that a user has to confirm, if more than half of the stored rows would be deleted.
+    pub(crate) fn large_deletion(&self, collection: &str) -> Option<String> {
+        let Changes { added, deleted, .. } = self.changes;
+        (2 * deleted > self.stored).then(|| {
+            format!(
+                "This deletes {deleted} of {} in {collection}, and adds {added}.",
+                counted(self.stored, "row")
+            )
+        })
+    }
+}
+
+impl Comparison<'_> {
+    /// Compares the files with the stored rows. Changes nothing.
+    pub(crate) fn difference(&self) -> anyhow::Result<Difference> {
+        let Planned {
+            schema,
+            zone,
+            has_keys,
+            plan,
+            ..
+        } = self.planned;
+        let compared = Compared::new(schema, zone);
+        let (stored, kept) = if plan.exists {
+            let reading = Handle::current().block_on(self.stored_rows(&compared));
+            reading.context("cannot read the stored rows to compare them")?
+        } else {
+            (Vec::new(), 0)
+        };
+        let stored_count = stored.len() as u64 + kept;
+        let mut matcher = Matcher::new(stored, *has_keys);
+        let mut done = 0;
+        self.files.read(schema, u64::MAX, &mut |_, piece| {
+            let rows = piece.rows as usize;
+            let columns = compared.columns(&compared.arrays(piece.columns, rows)?, |_| true)?;
+            let mut keys = compared.keys(&columns)?.into_iter();
+            for digest in compared.digests(&columns, rows)? {
+                matcher.add(keys.next(), digest);
+            }
+            done += rows as u64;
+            Ok((self.observer)(Stage::Comparing.at(done, Some(plan.rows)))?)
+        })?;
+        let (actions, gone) = matcher.finish();
+        let mut changes = Changes {
+            deleted: gone.len() as u64,
+            ..Changes::default()
+        };
+        for action in &actions {
+            match action {
+                Action::Keep => changes.unchanged += 1,
+                Action::Skip => {}
+                Action::Add { .. } => changes.added += 1,
+                Action::Overwrite { .. } | Action::Update { .. } => changes.changed += 1,
+            }
+            changes.embedded += u64::from(action.calls_model());
+        }
+        Ok(Difference {
+            actions,
+            gone,
+            stored: stored_count,
+            changes,
+        })
+    }
+
+    /// The part of the collection that the import writes to, with these fields.
+    fn rows<'f>(&'f self, fields: &'f [String]) -> Rows<'f> {
+        let part = match &self.options.namespace {
+            Some(namespace) => Part::Namespace(namespace),
+            None => Part::Partition(self.options.partition.as_deref().unwrap_or_default()),
+        };
+        Rows {
+            of: self.at,
+            part,
+            fields,
+        }
+    }
+
+    /// The stored rows that the files stand for, and the number of the others.
+    async fn stored_rows(
+        &self,
+        compared: &Compared<'_>,
+    ) -> anyhow::Result<(Vec<(Key, Digest)>, u64)> {
+        let mut stored = Vec::new();
+        let mut kept = 0;
+        // A dry run does not create the partition.
+        if let Some(name) = self
+            .options
+            .partition
+            .as_ref()
+            .filter(|_| self.options.dry_run)
+        {
+            let listing = self
+                .at
+                .server
+                .call(request!(ShowPartitionsRequest, self.at));
+            if !listing.await?.partition_names.contains(name) {
+                return Ok((stored, kept));
+            }
+        }
+        let unreadable = self.passages.iter().flat_map(|it| &it.unreadable);
+        let unreadable: HashSet<&str> = unreadable.map(|it| it.path.as_str()).collect();
+        let fields = compared.names();
+        let mut pages = Pages::new(self.rows(&fields));
+        let mut after = None;
+        loop {
+            (self.observer)(Stage::Fetching.at(stored.len() as u64 + kept, None))?;
+            let page = pages.read(after.as_ref(), None).await?;
+            after = page.last().cloned();
+            if after.is_none() {
+                return Ok((stored, kept));
+            }
+            let paths = match self.passages {
+                Some(_) => texts_in(&page.columns, self.path_field()?),
+                None => &[],
+            };
+            let keys = keys_of(&page.columns[0])?;
+            let digests = compared.digests(&page.columns, page.rows)?;
+            for (row, found) in keys.into_iter().zip(digests).enumerate() {
+                let path = paths.get(row).map_or("", String::as_str);
+                let stays = match self.passages {
+                    Some(_) if self.is_sync => is_within(path, &unreadable),
+                    Some(passages) => !passages.read.contains(path),
+                    None => false,
+                };
+                if stays {
+                    kept += 1;
+                } else {
+                    stored.push(found);
+                }
+            }
+        }
+    }
+
+    /// The field with the paths of documents.
+    fn path_field(&self) -> anyhow::Result<&str> {
+        let schema = &self.planned.schema;
+        field_for(PATH, schema, self.options)
+            .filter(|name| schema.field(name).is_some_and(|it| it.data_type.is_text()))
+            .with_context(|| {
+                format!("the collection has no text field for the column {PATH:?}: give it to --rename, or name a new --collection")
+            })
+    }
+}
+
+/// Whether a path is among `paths`, or in a folder among them. Those end with a slash.
+fn is_within(path: &str, paths: &HashSet<&str>) -> bool {
+    let mut folders = path.match_indices('/').map(|(end, _)| &path[..=end]);
+    paths.contains(path) || folders.any(|folder| paths.contains(folder))
+}

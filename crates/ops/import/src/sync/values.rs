@@ -1,0 +1,214 @@
+//! The values of rows in the form in which the server returns them, and their hashes.
+//!
+//! The rows of the files pass through the server's own conversions. So a value is equal to the stored
+//! one however the file spells it, and a missing value is equal to its field's default.
+
+use std::{
+    collections::{BTreeSet, HashMap},
+    rc::Rc,
+};
+
+use anyhow::Context;
+use arrow_array::ArrayRef;
+use holdfast_copy::{Key, column_hashes, keys_of};
+use holdfast_proto::{
+    field_data::{absent_column, from_column, struct_to_columns, to_column_in},
+    json::read::each_member,
+    milvus::schema::{
+        DataType, FieldData, StructArrayField, field_data::Field, scalar_field::Data,
+    },
+};
+use holdfast_types::{CollectionSchema, FieldId, FieldSchema, FunctionKind, Zone};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+/// Some of the texts that models read: one bit for each, in the order of [`Compared::inputs`].
+pub(super) type Inputs = u64;
+/// The columns of some rows.
+pub(super) type Arrays = HashMap<FieldId, ArrayRef>;
+
+/// What is kept of a row to compare it.
+pub(super) struct Digest {
+    /// A hash of all values except the key.
+    pub(super) values: u64,
+    /// A hash of each text that a model reads.
+    pub(super) texts: Box<[u64]>,
+    /// The texts that are not empty.
+    pub(super) filled: Inputs,
+    /// The names of the dynamic keys. Neighbouring rows share them if they are the same.
+    pub(super) dynamic_keys: Rc<BTreeSet<String>>,
+}
+
+/// The fields that files can fill: all except those that functions compute.
+pub(super) struct Compared<'s> {
+    schema: &'s CollectionSchema,
+    zone: &'s Zone,
+    /// The primary key, and then the other fields. Those of a struct are adjacent.
+    fields: Vec<&'s FieldSchema>,
+    /// The fields that models read. Several functions may read the same one.
+    pub(super) inputs: Vec<&'s FieldSchema>,
+}
+
+impl<'s> Compared<'s> {
+    pub(super) fn new(schema: &'s CollectionSchema, zone: &'s Zone) -> Self {
+        let given = schema.fields.iter();
+        let mut fields = Vec::from_iter(given.filter(|it| schema.function_of(it.id).is_none()));
+        fields.sort_by_key(|it| (!it.is_primary, it.parent));
+        let is_embedded = |field: &&FieldSchema| {
+            let mut functions = schema.functions_of(FunctionKind::TextEmbedding);
+            functions.any(|it| it.input == field.id)
+        };
+        let inputs = fields.iter().copied().filter(is_embedded).collect();
+        Self {
+            schema,
+            zone,
+            fields,
+            inputs,
+        }
+    }
+
+    /// The names under which a query returns the fields. The first is the primary key.
+    pub(super) fn names(&self) -> Vec<String> {
+        let mut names = Vec::from_iter(self.fields.iter().map(|it| it.top_name().to_owned()));
+        names.dedup();
+        names
+    }
+
+    /// Converts the columns of a piece as the server would. Only a generated key may be missing.
+    pub(super) fn arrays(&self, columns: Vec<FieldData>, rows: usize) -> anyhow::Result<Arrays> {
+        let schema = self.schema;
+        let mut arrays = Arrays::new();
+        for data in columns {
+            if let Some(parent) = schema.struct_named(&data.field_name) {
+                arrays.extend(struct_to_columns(data, parent, schema, rows)?);
+            } else if let Some(field) = schema.field(&data.field_name).or(schema.dynamic()) {
+                arrays.insert(field.id, to_column_in(data, field, rows, self.zone)?);
+            }
+        }
+        for field in &self.fields {
+            if !field.is_primary && !arrays.contains_key(&field.id) {
+                arrays.insert(field.id, absent_column(field, rows)?);
+            }
+        }
+        Ok(arrays)
+    }
+
+    /// The `wanted` arrays as the columns of an answer, which a write takes too.
+    pub(super) fn columns(
+        &self,
+        arrays: &Arrays,
+        wanted: impl Fn(&FieldSchema) -> bool,
+    ) -> anyhow::Result<Vec<FieldData>> {
+        let mut columns: Vec<FieldData> = Vec::new();
+        for field in self.fields.iter().filter(|it| wanted(it)) {
+            let Some(array) = arrays.get(&field.id) else {
+                continue;
+            };
+            let column = FieldData {
+                field_name: field.short_name().to_owned(),
+                field_id: 0,
+                ..from_column(array, field)?
+            };
+            match columns.last_mut() {
+                _ if field.parent.is_none() => columns.push(column),
+                Some(FieldData {
+                    field_name,
+                    field: Some(Field::StructArrays(members)),
+                    ..
+                }) if field_name == field.top_name() => members.fields.push(column),
+                _ => columns.push(FieldData {
+                    r#type: DataType::ArrayOfStruct.into(),
+                    field_name: field.top_name().to_owned(),
+                    field: Some(Field::StructArrays(StructArrayField {
+                        fields: vec![column],
+                    })),
+                    ..FieldData::default()
+                }),
+            }
+        }
+        Ok(columns)
+    }
+
+    /// The primary keys among these columns. Empty if the server generates them.
+    pub(super) fn keys(&self, columns: &[FieldData]) -> anyhow::Result<Vec<Key>> {
+        let name = &self.schema.primary().name;
+        let column = columns.iter().find(|it| it.field_name == *name);
+        column.map_or(Ok(Vec::new()), keys_of)
+    }
+
+    /// The digest of each row in the columns of an answer.
+    pub(super) fn digests(
+        &self,
+        columns: &[FieldData],
+        rows: usize,
+    ) -> anyhow::Result<Vec<Digest>> {
+        let column = |name: &str| {
+            let found = columns.iter().find(|it| it.field_name == name);
+            found.with_context(|| format!("the rows lack the field {name}"))
+        };
+        let mut values = vec![0; rows];
+        for name in &self.names()[1..] {
+            for (all, one) in values.iter_mut().zip(column_hashes(column(name)?, rows)?) {
+                *all = xxh3_64_with_seed(&one.to_le_bytes(), *all);
+            }
+        }
+        let mut inputs = Vec::new();
+        for field in &self.inputs {
+            let hashes = column_hashes(column(&field.name)?, rows)?;
+            inputs.push((hashes, texts_in(columns, &field.name)));
+        }
+        let objects = match self.schema.dynamic() {
+            Some(field) => objects_of(column(&field.name)?),
+            None => Vec::new(),
+        };
+        let mut dynamic_keys = Rc::default();
+        let mut digests = Vec::with_capacity(rows);
+        for (row, values) in values.into_iter().enumerate() {
+            if let Some(object) = objects.get(row) {
+                let names = names_in(object)?;
+                if names != *dynamic_keys {
+                    dynamic_keys = Rc::new(names);
+                }
+            }
+            let has_text = |texts: &[String]| texts.get(row).is_some_and(|it| !it.is_empty());
+            let bits = inputs.iter().enumerate();
+            digests.push(Digest {
+                values,
+                texts: inputs.iter().map(|(hashes, _)| hashes[row]).collect(),
+                filled: bits
+                    .map(|(bit, (_, texts))| Inputs::from(has_text(texts)) << bit)
+                    .sum(),
+                dynamic_keys: Rc::clone(&dynamic_keys),
+            });
+        }
+        Ok(digests)
+    }
+}
+
+/// The values of a text field among the columns of an answer. A null is an empty text.
+pub(super) fn texts_in<'c>(columns: &'c [FieldData], field: &str) -> &'c [String] {
+    let column = columns.iter().find(|it| it.field_name == field);
+    if let Some(Field::Scalars(scalars)) = column.and_then(|it| it.field.as_ref())
+        && let Some(Data::StringData(texts)) = &scalars.data
+    {
+        return &texts.data;
+    }
+    &[]
+}
+
+fn objects_of(column: &FieldData) -> Vec<&[u8]> {
+    if let Some(Field::Scalars(scalars)) = &column.field
+        && let Some(Data::JsonData(objects)) = &scalars.data
+    {
+        return objects.data.iter().map(|it| &it[..]).collect();
+    }
+    Vec::new()
+}
+
+fn names_in(object: &[u8]) -> anyhow::Result<BTreeSet<String>> {
+    let mut names = BTreeSet::new();
+    each_member::<serde_json::Error>(str::from_utf8(object)?, |name, _| {
+        names.insert(name.into_owned());
+        Ok(())
+    })?;
+    Ok(names)
+}
