@@ -60,6 +60,11 @@ need_chromium() {
     command -v chromium || debian chromium fonts-dejavu-core
 }
 
+# The program with which `holdfast import` reads PDF files.
+need_pdftotext() {
+    command -v pdftotext || debian poppler-utils
+}
+
 # Network namespaces and a packet filter, with which the drills cut connections. They need root.
 need_network() {
     [ "$(id -u)" -ne 0 ] || { command -v ip && command -v nft; } > /dev/null || debian iproute2 nftables
@@ -115,7 +120,7 @@ node_packages() {
 # The programs that the end-to-end tests run beside Holdfast.
 need_test_programs() {
     need_programs || return 1
-    [ -n "${HOLDFAST_ENDPOINT:-}" ] || { need_etcd && need_faketime && need_chromium && need_network; }
+    [ -n "${HOLDFAST_ENDPOINT:-}" ] || { need_etcd && need_faketime && need_chromium && need_pdftotext && need_network; }
 }
 
 install_tools() {
