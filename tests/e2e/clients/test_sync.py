@@ -13,6 +13,7 @@ from pymilvus import DataType, Function, FunctionType, MilvusClient
 from shell import Shell
 from shell import shell as shell
 from shell import write as write
+from syncing import replace_beside_searches
 from syncing import syncer as syncer
 
 pytestmark = pytest.mark.process
@@ -144,28 +145,9 @@ def test_what_a_sync_can_not_do_is_refused(shell, write):
     assert "--replace" in shell.text("import", write("id\n1\n"), "--sync", "--replace", code=2)
 
 
-def test_no_search_fails_while_a_collection_is_replaced(shell, client, connect, write, name):
-    shell("import", file := write("id,text\n1,hello there\n"))
-    client.create_alias(name, alias := f"{name}_live")
-    done = threading.Event()
-
-    def search(collection):
-        reader, searches = connect(), 0
-        while not done.is_set():
-            assert reader.search(collection, ["hello"], limit=1)[0].ids == [1]
-            searches += 1
-        return searches
-
-    with ThreadPoolExecutor() as pool:
-        readers = [pool.submit(search, it) for it in (name, alias)]
-        try:
-            for _ in range(8):
-                shell("import", file, "--replace")
-        finally:
-            done.set()
-            pool.shutdown()
-            client.drop_alias(alias)
-        assert all(reader.result() for reader in readers)
+def test_no_search_fails_while_a_collection_is_replaced(start_server, tmp_path):
+    server = start_server()
+    replace_beside_searches(server, [server], tmp_path)
 
 
 def test_a_search_that_waits_for_its_model_goes_on_to_the_replacement(syncer, write, name):

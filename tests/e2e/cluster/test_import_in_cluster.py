@@ -1,4 +1,4 @@
-"""A bulk import survives the loss of its coordinator."""
+"""A bulk import survives the loss of its coordinator, and searches survive `import --replace`."""
 
 import json
 
@@ -12,6 +12,7 @@ from expect import PARAMETER, refused
 from pymilvus import MilvusClient
 from s3 import BUCKET
 from server import wait_until
+from syncing import replace_beside_searches
 
 pytestmark = pytest.mark.process
 
@@ -55,3 +56,10 @@ def test_the_next_coordinator_goes_on_with_an_import_from_a_bucket(cluster, tmp_
     assert count(client, "c") == rows
     found = client.query("c", filter=f"n >= {rows - 5_000}", output_fields=["n"])
     assert sorted(one["n"] for one in found) == list(range(rows - 5_000, rows))
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_no_search_fails_while_a_collection_is_replaced(cluster, tmp_path):
+    proxies = cluster.with_role("proxy")
+    replace_beside_searches(proxies[0], proxies, tmp_path)

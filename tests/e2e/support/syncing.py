@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 
 import pytest
 from pymilvus import MilvusClient
+from server import wait_until
 from shell import Shell
 
 
@@ -48,3 +51,30 @@ def save(folder: Path, files: dict[str, str | bytes]) -> Path:
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_bytes(content.encode() if isinstance(content, str) else content)
     return folder
+
+
+def replace_beside_searches(server, proxies, folder: Path) -> None:
+    """Replaces a collection several times. Each search by its name or alias, at any proxy, must find its row."""
+    shell = Shell(server)
+    shell("import", file := save(folder, {"kb.csv": "id,text\n1,hello there\n"}) / "kb.csv")
+    shell("aliases", "create", "live", "kb")
+    done = threading.Event()
+
+    def search(proxy, collection):
+        searches = 0
+        with closing(MilvusClient(proxy.uri)) as client:
+            wait_until("the proxy knows the alias", lambda: client.has_collection("live"))
+            client.search(collection, ["hello"], consistency_level="Strong")
+            while not done.is_set():
+                assert client.search(collection, ["hello"], limit=1)[0].ids == [1]
+                searches += 1
+        return searches
+
+    with ThreadPoolExecutor(2 * len(proxies)) as pool:
+        readers = [pool.submit(search, proxy, collection) for proxy in proxies for collection in ("kb", "live")]
+        try:
+            for _ in range(8):
+                shell("import", file, "--replace")
+        finally:
+            done.set()
+        assert all(reader.result() for reader in readers)
