@@ -155,10 +155,17 @@ def test_tables_come_first_unless_the_collection_has_passages(shell, tmp_path, n
     assert "--key is for tables" in shell.refused("import", folder, "--documents", "--key", "path")
     assert shell("import", folder, "--documents")["rows"] == 2
     assert shell("import", folder, "--sync")["changes"]["unchanged"] == 2
+    shell("export", name, "--to", save(tmp_path / "export", {".keep": ""}) / "rows.parquet")
+    assert shell("import", tmp_path / "export", "--collection", name, "--sync")["changes"]["unchanged"] == 2
     for file in folder.iterdir():
         file.unlink()
     assert "deletes 2 of 2 rows" in shell.refused("import", folder, "--sync")
     assert shell("import", folder, "--sync", "--yes")["changes"]["deleted"] == 2
+
+
+def test_folders_of_tables_may_have_the_same_name(shell, tmp_path, name):
+    save(tmp_path, {"a/rows/1.csv": "id,text\n1,one\n", "b/rows/2.csv": "id,text\n2,two\n"})
+    assert shell("import", tmp_path / "a/rows", tmp_path / "b/rows", "--collection", name)["rows"] == 2
 
 
 def test_unreadable_files_are_named_and_keep_their_passages(shell, tmp_path, name):

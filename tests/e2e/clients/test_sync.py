@@ -103,6 +103,17 @@ def test_each_text_goes_only_to_its_own_models(syncer, write, name):
     assert embedded(title="i", body="o") == ["i", "o", "o"]
 
 
+def test_a_sync_goes_on_after_a_change_of_the_model(syncer, write, name):
+    syncer.sync(file := write("text,year\nharbour,1\norchard,2\n"), "--embed", "text")
+    syncer("models", "change", name, "--model", "next")
+    syncer.embedded()
+    assert syncer.sync(file, "--embed", "text") == {"unchanged": 2}
+    write("text,year\nharbour,3\norchard,2\nlake,4\n")
+    assert syncer.sync(file) == {"added": 1, "changed": 1, "unchanged": 1, "embedded": 1}
+    # The old model keeps its vectors until they are discarded.
+    assert syncer.embedded() == ["lake", "lake"]
+
+
 @pytest.mark.parametrize("flag", ["--namespace", "--partition"])
 def test_a_sync_stays_in_its_part(syncer, write, name, flag):
     for part, first in [("acme", 1), ("other", 11)]:
@@ -162,7 +173,7 @@ def test_a_search_that_waits_for_its_model_goes_on_to_the_replacement(syncer, wr
         assert hits.result()[0].ids == [2]
 
 
-def test_a_replaced_collection_can_be_read_and_restored(start_server, write, name):
+def test_a_replaced_collection_can_be_restored(start_server, write, name):
     server = start_server()
     shell = Shell(server)
     shell("import", write("id,text\n1,old text\n"))

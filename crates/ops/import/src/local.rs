@@ -92,28 +92,35 @@ impl Local<'_> {
         if !self.documents && !self.paths.iter().all(|it| may_be_documents(it)) {
             return Ok(None);
         }
+        let listing = match Listing::of(self.paths) {
+            // Folders of tables may have the same name.
+            Err(_) if !self.documents && self.has_tables(&Listing::default()) => return Ok(None),
+            listing => listing?,
+        };
         // A table that appears in a folder of documents must not change what the command means.
-        let is_decided = self.documents || has_passages;
-        if !is_decided && self.paths.iter().any(|it| files::has_tables(it)) {
+        let is_decided = self.documents || (has_passages && !listing.is_empty());
+        if !is_decided && self.has_tables(&listing) {
             return Ok(None);
         }
-        let listing = Listing::of(self.paths)?;
-        // The search for tables may have ended early. Tables in a folder such as `_build` don't count.
-        let is_table = |it: &String| files::is_table_in_folder(Path::new(it)) && !it.contains("/_");
-        if !is_decided && listing.others.iter().any(is_table) {
-            return Ok(None);
-        }
+        let tables = if self.documents {
+            ""
+        } else {
+            "no Parquet, CSV, JSON or NumPy files, and "
+        };
         ensure!(
             !listing.is_empty() || (self.sync && has_passages),
-            "{} has {}no text, Markdown, HTML or PDF documents",
-            self.paths[0].display(),
-            if is_decided {
-                ""
-            } else {
-                "no Parquet, CSV, JSON or NumPy files, and "
-            }
+            "{} has {tables}no text, Markdown, HTML or PDF documents",
+            self.paths[0].display()
         );
         Ok(Some(listing))
+    }
+
+    /// Whether the folders have tables. The listing does not follow links to folders, and the search for
+    /// tables ends at an entry that can't be read, so both are asked.
+    fn has_tables(&self, listing: &Listing) -> bool {
+        // An import of tables skips names such as `_build`.
+        let is_table = |it: &String| files::is_table_in_folder(Path::new(it)) && !it.contains("/_");
+        listing.others.iter().any(is_table) || self.paths.iter().any(|it| files::has_tables(it))
     }
 
     fn documents(&self, listing: Listing, options: &Options) -> anyhow::Result<Documents> {

@@ -11,20 +11,10 @@ pub(super) fn read(text: &str, outline: &mut Outline) {
     let options = Options::ENABLE_TABLES
         | Options::ENABLE_STRIKETHROUGH
         | Options::ENABLE_TASKLISTS
-        | Options::ENABLE_HEADING_ATTRIBUTES
-        | Options::ENABLE_YAML_STYLE_METADATA_BLOCKS
-        | Options::ENABLE_PLUSES_DELIMITED_METADATA_BLOCKS;
-    let mut is_front_matter = false;
+        | Options::ENABLE_HEADING_ATTRIBUTES;
     let mut html_block = String::new();
-    for (event, range) in Parser::new_ext(text, options).into_offset_iter() {
+    for event in Parser::new_ext(without_front_matter(text), options) {
         match event {
-            // Further down, the same lines are two rules with text between them.
-            Event::Start(Tag::MetadataBlock(_)) => is_front_matter = range.start == 0,
-            Event::End(TagEnd::MetadataBlock(_)) => {
-                is_front_matter = false;
-                outline.end_paragraph();
-            }
-            Event::Text(_) if is_front_matter => {}
             Event::Text(text) | Event::Code(text) => outline.add(&text),
             Event::SoftBreak => outline.add(" "),
             Event::InlineHtml(tag) if tag.starts_with("<br") => outline.add(" "),
@@ -47,4 +37,16 @@ pub(super) fn read(text: &str, outline: &mut Outline) {
             _ => {}
         }
     }
+}
+
+/// The text after the YAML or TOML that generators of websites put first. The parser's own option for
+/// that would also hide the headings between two rules further down.
+fn without_front_matter(text: &str) -> &str {
+    let after = |fence: &str| {
+        // A blank line shows that the first line is a rule.
+        let rest = text.strip_prefix(fence)?.strip_prefix('\n');
+        let rest = rest.filter(|it| !it.starts_with('\n'))?;
+        Some(rest.split_once(&format!("\n{fence}\n"))?.1)
+    };
+    after("---").or_else(|| after("+++")).unwrap_or(text)
 }
