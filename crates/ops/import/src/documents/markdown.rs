@@ -1,0 +1,52 @@
+//! Reads the text and the headings of Markdown, without its markup and its front matter.
+
+use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
+
+use super::{html, outline::Outline};
+
+/// Maximum size of a file. The parser builds a tree, which can take a hundred times as much.
+pub(super) const BYTES_MAX: u64 = 4 << 20;
+
+pub(super) fn read(text: &str, outline: &mut Outline) {
+    let options = Options::ENABLE_TABLES
+        | Options::ENABLE_STRIKETHROUGH
+        | Options::ENABLE_TASKLISTS
+        | Options::ENABLE_HEADING_ATTRIBUTES;
+    let mut html_block = String::new();
+    for event in Parser::new_ext(without_front_matter(text), options) {
+        match event {
+            Event::Text(text) | Event::Code(text) => outline.add(&text),
+            Event::SoftBreak => outline.add(" "),
+            Event::InlineHtml(tag) if tag.starts_with("<br") => outline.add(" "),
+            Event::Html(line) => html_block.push_str(&line),
+            Event::End(TagEnd::HtmlBlock) => {
+                html::read(&std::mem::take(&mut html_block), outline);
+                outline.end_paragraph();
+            }
+            Event::Start(Tag::Heading { level, .. }) => outline.begin_heading(level as u8),
+            Event::End(TagEnd::Heading(_)) => outline.end_heading(),
+            Event::Start(Tag::TableCell) => outline.begin_cell(),
+            Event::HardBreak
+            | Event::Start(Tag::Item | Tag::CodeBlock(_))
+            | Event::End(TagEnd::TableHead | TagEnd::TableRow) => outline.end_line(),
+            Event::Rule
+            | Event::End(TagEnd::Paragraph | TagEnd::CodeBlock | TagEnd::List(_) | TagEnd::Table) =>
+            {
+                outline.end_paragraph();
+            }
+            _ => {}
+        }
+    }
+}
+
+/// The text after the YAML or TOML that generators of websites put first. The parser's own option for
+/// that would also hide the headings between two rules further down.
+fn without_front_matter(text: &str) -> &str {
+    let after = |fence: &str| {
+        // A blank line shows that the first line is a rule.
+        let rest = text.strip_prefix(fence)?.strip_prefix('\n');
+        let rest = rest.filter(|it| !it.starts_with('\n'))?;
+        Some(rest.split_once(&format!("\n{fence}\n"))?.1)
+    };
+    after("---").or_else(|| after("+++")).unwrap_or(text)
+}
