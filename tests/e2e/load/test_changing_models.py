@@ -144,6 +144,26 @@ def test_a_collection_gets_embeddings_and_its_searches_keep_their_field(session)
     assert "not loaded" in shell.refused("models", "change", "notes", "--model", "vowels")
 
 
+def test_long_texts_in_a_collection_with_a_partition_key(session):
+    shell, client = session
+    schema = client.create_schema()
+    schema.add_field("id", DataType.INT64, is_primary=True)
+    schema.add_field("tenant", DataType.INT64, is_partition_key=True)
+    schema.add_field("text", DataType.TEXT)
+    schema.add_field("vector", DataType.FLOAT_VECTOR, dim=5)
+    schema.add_function(embedding())
+    index = client.prepare_index_params()
+    index.add_index("vector", index_type="HNSW", metric_type="L2", params={"M": 8})
+    client.create_collection("notes", schema=schema, index_params=index, consistency_level="Strong", num_shards=3)
+    expected = texts(range(700)) | {0: "a long text 7 " * 10_000}
+    client.insert("notes", [{"id": key, "tenant": key % 9, "text": text} for key, text in expected.items()])
+    client.flush("notes")
+    shell(*CHANGE)
+    assert stored(client, "notes", "digits") == expected
+    assert len(client.query("notes", "tenant == 3")) == 78
+    assert client.describe_index("notes", "vector")["M"] == "8"
+
+
 def test_namespaces_change_together_and_one_is_restored_from_before(session, write, tmp_path):
     shell, client = session
     for tenant, keys in (("acme", range(5)), ("globex", range(3, 9))):

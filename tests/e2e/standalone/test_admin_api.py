@@ -47,7 +47,9 @@ def test_every_route_checks_and_records_its_caller(world):
         assert operation["summary"], route
         world.call(route, status=401, login="")
         if operation["x-privilege"] != "none":
-            body = {"collection": "books"} if route == "changes" else {}
+            # These routes check a privilege on the collection that their request names.
+            body = {"collection": "books"} if route == "changes" or route.startswith("models/") else {}
+            body |= {"job": 1} if route == "models/job" else {}
             assert world.call(route, body, 403, APP)["code"] == "permission_denied"
     for operation in (described["post"] for described in paths.values()):
         if operation["x-privilege"] != "none":

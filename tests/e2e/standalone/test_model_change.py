@@ -55,3 +55,10 @@ def test_searches_switch_at_one_moment_and_no_write_is_undone(session, calls):
     calls.texts.clear()
     client.insert("notes", rows_of([601]))
     assert list(calls.texts) == ["vowels"]
+    events = [it["what"] for it in shell("history", "notes")["history"]["events"]]
+    assert [it for it in events if "vector" in it] == [
+        "index vector added",
+        "second model of field vector added",
+        *["field vector switched to its other model"] * 2,
+        "second model of field vector dropped",
+    ]

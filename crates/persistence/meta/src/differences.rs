@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_types::{CollectionSchema, FieldSchema, shadow::Shadow};
+
 use crate::CollectionMeta;
 
 /// A human-readable description of a change. Loading and releasing are left out.
@@ -24,8 +26,9 @@ pub fn differences(before: Option<&CollectionMeta>, after: Option<&CollectionMet
     let has = parts_of(after);
     found.extend(had.difference(&has).map(|part| format!("{part} dropped")));
     found.extend(has.difference(&had).map(|part| format!("{part} added")));
+    found.extend(model_changes(&before.schema, &after.schema));
     for field in after.schema.visible_fields() {
-        let mut old = before.schema.fields.iter();
+        let mut old = before.schema.fields.iter().filter(|it| !it.is_shadow());
         if old.any(|old| old.id == field.id && old != field) {
             found.push(format!("field {} altered", field.name));
         }
@@ -51,7 +54,32 @@ pub fn differences(before: Option<&CollectionMeta>, after: Option<&CollectionMet
     found
 }
 
-/// What a collection consists of, each by its kind and name.
+/// What has happened to the shadow fields, under the names of the fields that clients know.
+fn model_changes(before: &CollectionSchema, after: &CollectionSchema) -> Vec<String> {
+    let mut found = Vec::new();
+    for (live, shadow) in shadows_of(before) {
+        match after.field_by_id(shadow.id) {
+            None => found.push(format!("second model of field {live} dropped")),
+            // The first embeddings of a collection are listed as an added field.
+            Some(now) if !now.is_shadow() && before.field(live).is_some() => {
+                found.push(format!("field {live} switched to its other model"));
+            }
+            Some(_) => {}
+        }
+    }
+    let added = shadows_of(after).filter(|(_, it)| before.field_by_id(it.id).is_none());
+    found.extend(added.map(|(live, _)| format!("second model of field {live} added")));
+    found
+}
+
+/// Each shadow field, with the name that a switch gives it.
+fn shadows_of(schema: &CollectionSchema) -> impl Iterator<Item = (&str, &FieldSchema)> {
+    let fields = schema.fields.iter();
+    fields.filter_map(|it| Some((Shadow::split(&it.name)?.0, it)))
+}
+
+/// What a collection consists of, each by its kind and name. Shadow fields are left out, with their
+/// functions and indexes.
 fn parts_of(meta: &CollectionMeta) -> BTreeSet<String> {
     let mut parts = BTreeSet::new();
     let schema = &meta.schema;
@@ -69,5 +97,6 @@ fn parts_of(meta: &CollectionMeta) -> BTreeSet<String> {
     );
     parts.extend(meta.indexes.iter().map(|i| format!("index {}", i.name)));
     parts.extend(meta.aliases.iter().map(|alias| format!("alias {alias}")));
+    parts.retain(|part| Shadow::split(part).is_none());
     parts
 }

@@ -116,6 +116,11 @@ impl Proxy {
         });
         // The vectors of the field that searches use stay as they are.
         if let Some(field) = schema.field(&live).filter(has_model) {
+            // An earlier change must not switch away from the model that is asked for now.
+            if shadow.and_then(FieldSchema::backfill) == Some(Backfill::ThenSwitch) {
+                let step = ShadowStep::SetBackfill(Some(Backfill::Only));
+                change_shadow(self, meta, &live, step).await?;
+            }
             return self.start_job(meta, live, field.id).await;
         }
         let step = match shadow {

@@ -220,7 +220,11 @@ impl Run<'_> {
         let (mut left, mut counted_at) = self.missing()?.count().await?;
         let mut is_indexed = false;
         while left > 0 || !is_indexed {
-            self.fill(left).await?;
+            // Without this check, a row that is counted but never read would keep the job busy for ever.
+            if self.fill(left).await? == 0 && is_indexed {
+                let problem = format!("{left} rows lack their vector, and none could be written");
+                return Err(Failure::new(Code::Conflict, problem));
+            }
             self.claim.without_slot(self.wait_for_index()).await?;
             is_indexed = true;
             (left, counted_at) = self.missing()?.count().await?;
@@ -243,19 +247,22 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Goes through the collection once. `left` is the number of rows that lack their vector.
-    async fn fill(&self, mut left: u64) -> Result<(), Failure> {
+    /// Goes through the collection once, and returns how many rows it has written. `left` is the number of
+    /// rows that lack their vector.
+    async fn fill(&self, left: u64) -> Result<u64, Failure> {
+        let mut done = 0;
         let embedded = &mut *self.embedded.lock().await;
         let passes = Pass::all(&*self.meta()?);
         for mut pass in passes {
             while let Some(written) = pass.step(&self.missing()?, embedded).await? {
-                left = left.saturating_sub(written);
+                done += written;
                 if written > 0 {
-                    self.save_progress(written, left).await?;
+                    self.save_progress(written, left.saturating_sub(done))
+                        .await?;
                 }
             }
         }
-        Ok(())
+        Ok(done)
     }
 
     async fn save_progress(&self, written: u64, left: u64) -> Result<(), Failure> {
