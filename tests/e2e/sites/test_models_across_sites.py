@@ -13,8 +13,9 @@ from shell import Shell
 pytestmark = [pytest.mark.process, pytest.mark.slow, pytest.mark.timeout(300)]
 
 
-def test_the_next_primary_finishes_a_change_and_embeds_salvaged_rows(tmp_path, _servers, models, calls):
-    with run_regions(tmp_path, _servers, env={"HOLDFAST_MODELS__OPENAI_URL": f"{models.url}/v1"}) as regions:
+def test_the_next_primary_finishes_a_change_and_embeds_salvaged_rows(tmp_path, request, models, calls):
+    env = {"HOLDFAST_MODELS__OPENAI_URL": f"{models.url}/v1"}
+    with run_regions(tmp_path, request.getfixturevalue("_servers"), env=env) as regions:
         east, west = regions.sites
         create_texts(east.client(), "notes", range(700))
         regions.add_standby()
