@@ -85,12 +85,15 @@ impl Region {
         group: &Group,
         request: &FailoverRequest,
     ) -> Result<(), Failure> {
+        // A failover waits for no lease. Beside a primary that still runs, two sites would
+        // acknowledge writes. A dry run changes nothing, so it needs no such promise.
         if !request.assume_dead && !request.dry_run {
             return Err(Failure::invalid(
                 "a failover leaves behind what the primary has not sent, and a primary that is only cut off goes on \
                  acknowledging. If it runs, use holdfast region switchover; if it is lost, say so with --assume-dead",
             ));
         }
+        // A site that is seeding is replacing its data, and has no complete copy to serve.
         if group.phase == Phase::Seeding {
             return Err(not_following(group));
         }
@@ -110,16 +113,20 @@ impl Region {
         let group = checked.name.as_str();
         let (topology, _) = self.fence.stored().await?;
         let before = require_group(&topology, group)?;
-        // An automatic failover may have been faster than the plan.
+        // An automatic failover may have been faster than the recovery plan.
         if topology.is_home(before) {
             let change = self.already_primary(&topology, before)?;
             return Ok(RoleChange { plan, ..change });
         }
+        // The checks were made for `checked`. In another term, this would replace a primary that
+        // the operator has not declared lost.
         if before.rank() != checked.rank() || before.phase == Phase::Seeding {
             let problem = "the roles have changed meanwhile: see holdfast region status";
             return Err(Failure::new(Code::Conflict, problem));
         }
         let followed = self.followed(group).await?.unwrap_or_default();
+        // This process may have heard of a term that is not stored. A new term below that one would
+        // be superseded at once.
         let mut term = before.term.max(self.fence.leases_of(group).latest().0);
         // Ask the witness only if this site is fenced. Otherwise it knows at least as much as the
         // witness.
@@ -169,6 +176,9 @@ impl Region {
     /// Stops following, and stores a term that begins where the logs of this site end.
     pub(crate) async fn take_over(&self, before: &Group, term: u64) -> Result<Group, Failure> {
         let (topology, _) = self.fence.stored().await?;
+        // Following must stop before the ends of the logs are read, or records could arrive after
+        // the fork. A fenced site does not follow, and as a held one it could become active again
+        // without its salvage.
         let held = match before.phase {
             Phase::Fenced => before.clone(),
             _ => store(&self.catalog, before, in_phase(before, Phase::Held)).await?,
@@ -190,6 +200,8 @@ impl Region {
                 }
             }
             let followed = self.followed(&held.name).await?.unwrap_or_default();
+            // A revision that was followed in an earlier term counts in another primary's metadata,
+            // and would make a salvage select the wrong definitions.
             fork.revision = if followed.term == held.term {
                 followed.revision
             } else {
@@ -199,6 +211,8 @@ impl Region {
             for group in &self.topology()?.groups {
                 self.add_channels_of(group, &*self.meta).await?;
             }
+            // The clock of this site may be behind the old primary's. By that clock alone, new
+            // writes could appear in the past of reads that were already answered.
             let now = Timestamp::from_unix_ms(self.clock.unix_ms());
             Ok(forked(
                 &held,
@@ -227,6 +241,8 @@ impl Region {
         let id = found
             .ok_or_else(|| Failure::invalid(format!("there is no site {name:?}")))?
             .id;
+        // Removing a partner ends the pairing without the witness. A partner that still runs could
+        // then take over beside this primary.
         if id != topology.me && self.fence.exchange(&topology, id).await.is_ok() {
             return Err(Failure::invalid(format!(
                 "site {name} is running: stop it first"

@@ -89,20 +89,64 @@ impl Region {
                     .filter_map(|it| it.protection.last_partner),
             );
         }
+        // The primary may have changed its partner, so only the latest report shows which site has
+        // the last acknowledged writes.
         let Some(last) = heard.into_iter().max_by_key(|it| it.generation) else {
             return Ok(());
         };
-        let why = match last.site {
-            Some(site) if topology.site(topology.me).is_some_and(|me| me.name == site) => {
-                return Ok(());
-            }
-            Some(site) => format!("the primary waited for {site}: run the failover at {site}"),
-            // The primary may be asynchronous by its settings.
-            None if !self.fence.policy.is_synchronous() => return Ok(()),
-            None => "the primary waited for no standby site: bring it back if you can".to_owned(),
+        let me = topology.site(topology.me).map(|site| site.name.as_str());
+        let is_synchronous = self.fence.policy.is_synchronous();
+        let Some(why) = why_writes_may_be_missing(last.site.as_deref(), me, is_synchronous) else {
+            return Ok(());
         };
         Err(Failure::invalid(format!(
             "this site may lack acknowledged writes, because {why}. To go on without those writes until they are salvaged, add --force"
         )))
+    }
+}
+
+/// Why the site named `me` may lack acknowledged writes, if the primary last waited for `partner`.
+/// `is_synchronous` is the setting of this site.
+fn why_writes_may_be_missing(
+    partner: Option<&str>,
+    me: Option<&str>,
+    is_synchronous: bool,
+) -> Option<String> {
+    match partner {
+        Some(site) if me == Some(site) => None,
+        // A failover here would leave behind writes that the partner has.
+        Some(site) => Some(format!(
+            "the primary waited for {site}: run the failover at {site}"
+        )),
+        // The primary may be asynchronous by its settings. Then it never waits for a site, and every
+        // failover would need `--force`.
+        None if !is_synchronous => None,
+        None => Some("the primary waited for no standby site: bring it back if you can".to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failover_is_refused_at_a_site_that_the_primary_did_not_wait_for() {
+        // The case, the last partner, whether this site is set to be synchronous, and the refusal.
+        let rows = [
+            ("we were the partner", Some("west"), true, false),
+            ("another site was", Some("north"), true, true),
+            (
+                "another site was, by its settings",
+                Some("north"),
+                false,
+                true,
+            ),
+            ("the primary had fallen back", None, true, true),
+            ("replication is asynchronous", None, false, false),
+        ];
+        for (name, partner, is_synchronous, is_refused) in rows {
+            let why = why_writes_may_be_missing(partner, Some("west"), is_synchronous);
+            assert_eq!(why.is_some(), is_refused, "{name}");
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! A planned change of the primary, in which nothing is lost.
+//! An orderly change of the primary, in which nothing is lost.
 //!
 //! The primary does the work. It lets its objects drain, holds calls and writes, and waits until the
 //! standby site has everything. Then it stores the next term, and is a standby from there on. The

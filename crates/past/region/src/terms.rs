@@ -124,41 +124,47 @@ pub(crate) async fn within<T>(
     })
 }
 
-/// Runs one task for each key while the topology has it, until the catalog ends.
-pub(crate) async fn for_each<'r, K: Clone + Ord + Send + Sync>(
+/// Runs one task for each subject, such as a group, while the topology has it. Ends with the
+/// catalog.
+pub(crate) async fn for_each<'r, S: Clone + Ord + Send + Sync>(
     catalog: &Catalog,
-    keys: fn(&Topology) -> Vec<K>,
-    run: impl Fn(K) -> BoxFuture<'r, ()> + Send,
+    subjects: fn(&Topology) -> Vec<S>,
+    run: impl Fn(S) -> BoxFuture<'r, ()> + Send,
 ) {
     let mut started = BTreeSet::new();
     let mut running = FuturesUnordered::new();
     loop {
-        let known = catalog.snapshot().topology().map(|it| keys(it));
-        for key in known.unwrap_or_default() {
-            if started.insert(key.clone()) {
-                let task = run(key.clone());
+        let known = catalog.snapshot().topology().map(|it| subjects(it));
+        for subject in known.unwrap_or_default() {
+            if started.insert(subject.clone()) {
+                let task = run(subject.clone());
                 running.push(async move {
-                    let is_gone =
-                        |now: Option<&Topology>| now.is_none_or(|it| !keys(it).contains(&key));
+                    let is_gone = |now: Option<&Topology>| {
+                        now.is_none_or(|it| !subjects(it).contains(&subject))
+                    };
                     tokio::select! {
                         () = task => {}
                         _ = catalog.wait_for_topology(is_gone) => {}
                     }
                     // A task that has ended by itself does not start again.
                     catalog.wait_for_topology(is_gone).await.ok()?;
-                    Some(key)
+                    Some(subject)
                 });
             }
         }
         let grown = catalog.wait_for_topology(|topology| {
-            topology.is_some_and(|it| keys(it).iter().any(|key| !started.contains(key)))
+            topology.is_some_and(|it| {
+                subjects(it)
+                    .iter()
+                    .any(|subject| !started.contains(subject))
+            })
         });
         let gone = tokio::select! {
             grown = grown => if grown.is_err() { return } else { None },
             Some(gone) = running.next() => gone,
         };
-        if let Some(key) = gone {
-            started.remove(&key);
+        if let Some(subject) = gone {
+            started.remove(&subject);
         }
     }
 }

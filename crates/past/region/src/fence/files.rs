@@ -38,19 +38,19 @@ impl Fence {
         let Some(revision) = pointers.iter().map(|it| it.mod_revision).max() else {
             return Ok(());
         };
-        let keys = Wanted {
+        let metadata = Wanted {
             revision,
             ..Wanted::default()
         };
         let files = Wanted {
             with_manifests: true,
             pointers: pointers.into_iter().map(|it| it.key).collect(),
-            ..keys.clone()
+            ..metadata.clone()
         };
         let name = &group.name;
         let term = group.term;
         while self.wait_for_permit(name, term, &files).await.is_err() {
-            if self.wait_for_permit(name, term, &keys).await.is_err() {
+            if self.wait_for_permit(name, term, &metadata).await.is_err() {
                 return Err(MetaError::NoLease(
                     "the standby site has not confirmed the files, so the collection is not created: see holdfast region status"
                         .to_owned(),

@@ -68,9 +68,13 @@ impl Fence {
     }
 
     async fn renew(&self, topology: &Topology, group: &Group) -> Result<(), Failure> {
+        // A lease counts from before the request. Counted from a delayed answer, it could outlast
+        // the wait of a site that takes over.
         let asked = self.clock.monotonic();
         let name = &group.name;
         if group.failover.pairing == Pairing::Alone {
+            // The catalog of this process may be outdated. Renewing from it would let the process
+            // acknowledge alone after the primary has paired.
             let (stored, _) = self.stored().await?;
             let stored = require_group(&stored, name)?;
             self.leases.send_modify(|all| {
@@ -111,6 +115,8 @@ impl Fence {
             let leases = self.leases_of(name);
             let topology = self.topology().ok_or_else(no_other_site)?;
             let group = require_group(&topology, name)?;
+            // The site may have lost the group and got it back. A lease of the new term does not
+            // show that a change of the old one has survived.
             if group.term != term || !topology.is_home(group) {
                 return Ok((topology, None));
             }
@@ -213,12 +219,11 @@ impl Fence {
             let (topology, permit) = self.until(name, term, |it| it != Permit::NotYet).await?;
             let group = require_group(&topology, name)?;
             let partner = match permit {
+                // After a confirmation the loop asks for the permit again, because the lease may
+                // have run out during the wait.
                 Some(Permit::After(partner)) if !is_confirmed => partner,
                 Some(_) => return Ok(true),
-                None => {
-                    let next = group.forks.iter().find(|fork| fork.term > term);
-                    return Ok(next.is_some_and(|fork| fork.is_planned));
-                }
+                None => return Ok(ended_in_switchover(group, term)),
             };
             let confirming = async {
                 let peer = self.peer(&topology, partner)?;
@@ -229,10 +234,20 @@ impl Fence {
                     Ok(()) => is_confirmed = true,
                     Err(_) => sleep(RETRY_AFTER).await,
                 },
+                // The primary may go on alone meanwhile, and then needs no answer from its lost
+                // partner.
                 _ = self.until(name, term, |it| it == Permit::Now) => {}
             }
         }
     }
+}
+
+/// Whether the primary of `term` has handed its whole log over to the next one.
+fn ended_in_switchover(group: &Group, term: u64) -> bool {
+    // Only the fork that ended this term counts: a later switchover does not bring back what a
+    // failover has left behind. A site that is fenced but knows no such fork must assume a failover.
+    let next = group.forks.iter().find(|fork| fork.term > term);
+    next.is_some_and(|fork| fork.is_planned)
 }
 
 #[async_trait]
@@ -301,7 +316,7 @@ mod tests {
 
     use holdfast_meta::{
         Catalog, MemoryStore, MetaStore,
-        topology::{Failover, Site},
+        topology::{Failover, Fork, Site},
     };
     use holdfast_runtime::ManualClock;
     use holdfast_sites::{Link, Options};
@@ -353,5 +368,36 @@ mod tests {
         clock.advance(fence.policy.lease());
         let refused = fence.is_still_primary(ChannelId(0), 1).await.unwrap_err();
         assert!(refused.message.contains("may have taken over"), "{refused}");
+    }
+
+    #[test]
+    fn a_change_of_an_ended_term_is_acknowledged_only_after_a_switchover() {
+        let failover = |term: u64| Fork {
+            term,
+            ..Fork::default()
+        };
+        let switchover = |term: u64| Fork {
+            is_planned: true,
+            ..failover(term)
+        };
+        // The case, the forks, and whether a change of term 2 may be acknowledged.
+        let rows = [
+            ("a switchover", vec![switchover(3)], true),
+            ("a failover", vec![failover(3)], false),
+            ("the end is unknown", vec![switchover(2)], false),
+            (
+                "a later switchover",
+                vec![failover(3), switchover(4)],
+                false,
+            ),
+            ("a later failover", vec![switchover(3), failover(4)], true),
+        ];
+        for (name, forks, expected) in rows {
+            let group = Group {
+                forks,
+                ..Group::default()
+            };
+            assert_eq!(ended_in_switchover(&group, 2), expected, "{name}");
+        }
     }
 }

@@ -173,7 +173,7 @@ impl Region {
 }
 
 /// Fails if this site has followed `term` beyond the primary's `present` revision. The next full
-/// set of keys from the primary clears that.
+/// set of metadata keys from the primary clears that.
 fn check_revision(followed: &Followed, term: u64, present: u64) -> Result<(), Failure> {
     if followed.term != term || followed.revision <= present {
         return Ok(());

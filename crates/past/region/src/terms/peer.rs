@@ -158,8 +158,8 @@ impl Peer {
         group: &Group,
         wait: Duration,
     ) -> Result<(), Failure> {
-        let key = (self.site.id, group.name.clone());
-        let compared = Arc::clone(self.compared.lock().entry(key).or_default());
+        let site_and_group = (self.site.id, group.name.clone());
+        let compared = Arc::clone(self.compared.lock().entry(site_and_group).or_default());
         let comparing = || self.compare_history_anew(group, wait);
         compared.get_or_try_init(comparing).await?;
         Ok(())

@@ -1,6 +1,6 @@
 //! Tells a site whose call is refused whether it was replaced. No I/O.
 //!
-//! After a failover, the key of the lost site is often revoked, or the site is removed. If it comes
+//! After a failover, the login of the lost site is often revoked, or the site is removed. If it comes
 //! back, it must stop all the same. The caller has not logged in, so it changes nothing here. It learns
 //! only numbers of terms and sites, and only if it knows the identity of this cluster.
 
@@ -16,15 +16,20 @@ const NONE: &str = "none";
 /// Adds a header to `refusal` with the terms in `ours` that supersede the caller's.
 pub(super) fn with_later_terms(mut refusal: Status, ours: &Topology, theirs: &Topology) -> Status {
     let both = ours.site(ours.me).zip(theirs.site(ours.me));
+    // Only another site that knows this cluster's identity is told. Otherwise any stranger could
+    // read the terms, and an unrelated server at a standby site's address could stop a primary.
     if theirs.me == ours.me || both.is_none_or(|(ours, theirs)| ours.cluster != theirs.cluster) {
         return refusal;
     }
     let mut terms = Vec::new();
     for group in &ours.groups {
+        // The caller has not logged in, and is told only what it needs in order to stop. A group
+        // that was added again under the same name has unrelated terms, which must not stop it.
         let has_ended = theirs
             .counterpart(group)
             .is_some_and(|it| it.rank() < group.rank());
-        // A copy that was bootstrapped has not taken over from anybody.
+        // A copy that was bootstrapped has not taken over from anybody. Its rank may be higher all
+        // the same, and would stop a primary that nobody has replaced.
         let has_taken_over = group
             .forks
             .last()
@@ -94,5 +99,45 @@ mod tests {
         assert_eq!(told(&west, &east), Some(Some((2, SiteId(1)))));
         east.sites[1].cluster = "another".to_owned();
         assert_eq!(told(&west, &east), None);
+    }
+
+    #[test]
+    fn a_refusal_names_only_a_term_that_has_replaced_the_callers() {
+        let east = SiteId(0);
+        let west = SiteId(1);
+        let mut both = Topology::alone(Site::default());
+        both.sites.push(Site {
+            id: west,
+            ..Site::default()
+        });
+        let at = |me: SiteId, group: &Group| {
+            let mut topology = both.clone();
+            topology.me = me;
+            topology.groups[0] = group.clone();
+            topology
+        };
+        let first = both.groups[0].clone();
+        let fork = Fork {
+            term: 2,
+            primary: west,
+            ..Fork::default()
+        };
+        let second = forked(&first, fork, Timestamp::ZERO);
+        let copy = Group {
+            primary: west,
+            ..first.clone()
+        };
+        // The case, our group, the caller's topology, and the number of terms if there is a header.
+        let rows = [
+            ("we have taken over", &second, at(east, &first), Some(1)),
+            ("the caller knows that", &second, at(east, &second), Some(0)),
+            ("we were bootstrapped", &copy, at(east, &first), Some(0)),
+            ("the caller has our number", &second, at(west, &first), None),
+        ];
+        for (name, ours, theirs, expected) in rows {
+            let refusal = with_later_terms(Status::unauthenticated(""), &at(west, ours), &theirs);
+            let found = later_terms(&refusal, &theirs).map(|terms| terms.len());
+            assert_eq!(found, expected, "{name}");
+        }
     }
 }
