@@ -65,7 +65,7 @@ impl Maintenance {
         let here: BTreeSet<(ChannelId, LogSegment)> = all
             .flat_map(|(log, segments)| segments.iter().map(|segment| (*log, *segment)))
             .collect();
-        memory.stored.retain(|key, _| here.contains(key));
+        memory.stored.retain(|segment, _| here.contains(segment));
         let Some(objects) = &self.objects else { return };
         for (log, segment) in here {
             let view = state.logs.get(&log);

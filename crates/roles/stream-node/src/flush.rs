@@ -366,8 +366,12 @@ impl Flusher {
         }
         let mut upto = channel.state.run_maintenance(channel.applied().lsn);
         if let Some(backlog) = &channel.backlog {
+            // A record that is trimmed before it is archived would be missing from the recovery
+            // window.
             upto = upto.min(backlog.archived());
         }
+        // Only its unreadable manifest says from where a damaged shard needs the log. A trim could
+        // delete the only copy of its unflushed rows.
         if upto > Lsn(0)
             && !channel.state.damage.is_any()
             && let Err(error) = channel.node.components.wal.trim(channel.id, upto).await

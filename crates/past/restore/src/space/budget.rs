@@ -208,6 +208,7 @@ impl RestoreService {
             self.note_trimmed(None, cut)?;
             outcome = self.reclaim_in_round(rounds, cut).await;
         }
+        // Beginning anew gives up all history, including what `recovery.window_min` protects.
         if is_enough || protected.is_some() {
             return outcome;
         }

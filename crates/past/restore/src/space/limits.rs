@@ -66,6 +66,8 @@ pub(super) fn choose_cut(
 ) -> (Option<Timestamp>, bool) {
     let allowed = &cuts[..cuts.partition_point(|(ts, _)| *ts <= latest)];
     let most = allowed.last().map_or(0, |(_, freed)| *freed);
+    // If no base frees enough, the earliest one that frees the most is taken: a later one would
+    // lose more history for the same bytes. A cut that frees nothing is never taken.
     let first = allowed
         .iter()
         .find(|(_, freed)| *freed >= bytes.min(most).max(1));

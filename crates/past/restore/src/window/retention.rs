@@ -27,9 +27,35 @@ pub(crate) struct Retained {
 }
 
 impl Retained {
+    /// Sets the earliest moment to keep.
     fn keep_from(&mut self, horizon: Option<Timestamp>) {
+        // A collection that was dropped before its horizon has no moment left to restore. With a
+        // horizon, it would still keep a base and the proof of its drop.
         self.horizon = horizon.filter(|ts| self.dropped.is_none_or(|dropped| dropped >= *ts));
     }
+
+    /// The moment before which the collection needs no history, wherever its window begins.
+    /// `default` is the server's window, and `purged` the collection's last purge, or zero.
+    fn horizon_min(&self, default: Duration, purged: Timestamp) -> Timestamp {
+        // A long window would keep what others wrote before its collection existed. Within the
+        // server's window, that history stays anyway.
+        let created = if self.window > default {
+            self.created
+        } else {
+            Timestamp::ZERO
+        };
+        // Bases from before a purge stay for other collections, and would keep the purged files.
+        created.max(purged)
+    }
+}
+
+/// What is left of a window's `horizon` once the history before `cut` is given up.
+fn horizon_after_cut(horizon: Option<Timestamp>, cut: Timestamp) -> Option<Timestamp> {
+    // Every horizon keeps the last base before it. Even one at `Timestamp::MAX` would keep the newest
+    // base and its files, although all history is to go.
+    horizon
+        .filter(|_| cut < Timestamp::MAX)
+        .map(|ts| ts.max(cut))
 }
 
 /// The history, and what it needs.
@@ -48,6 +74,8 @@ impl Retention {
     /// than the window.
     fn first_base(&self, id: CollectionId) -> Option<Entry> {
         let horizon = self.collections.get(&id)?.horizon?;
+        // A history that is shorter than the window has no base before the horizon. Without a first
+        // base, the files of every import would count as needed.
         let start = horizon.max(self.listing.oldest_base()?.ts);
         self.listing.bases_of(id, start).first().copied()
     }
@@ -116,6 +144,8 @@ impl RestoreService {
         let horizons = kept.collections.values().filter_map(|it| it.horizon);
         let horizons: Vec<Timestamp> = horizons.chain(kept.default).collect();
         let loses_all = horizons.is_empty() && kept.listing.oldest_base().is_some();
+        // The scrub would report history that is given up on purpose as lost, unless the note of
+        // its beginning is removed.
         let gives_up = loses_all || cut > Timestamp::ZERO;
         // On a full disk this may succeed only after the pruning.
         let must_forget = gives_up && self.window.history.forget_beginning().await.is_err();
@@ -205,6 +235,8 @@ impl RestoreService {
     /// The earliest time for which a window needs history; `None` if it keeps nothing.
     pub(crate) fn horizon(&self, window: Duration) -> Option<Timestamp> {
         (!window.is_zero()).then(|| {
+            // Soon after a start, the clock may be far ahead without having jumped. Trusting it
+            // would let the whole history expire.
             if self.parts.clock.is_proven(window) {
                 self.start_of_window(window)
             } else {
@@ -263,17 +295,12 @@ impl RestoreService {
         let mut known = HashMap::new();
         let mut horizon = |window| {
             let own = *known.entry(window).or_insert_with(|| self.horizon(window));
-            own.filter(|_| cut < Timestamp::MAX).map(|ts| ts.max(cut))
+            horizon_after_cut(own, cut)
         };
         let default = self.parts.recovery.window;
         for (id, it) in &mut collections {
-            // A long window does not keep what others wrote before its collection existed.
-            let created = if it.window > default {
-                it.created
-            } else {
-                Timestamp::ZERO
-            };
-            let own = horizon(it.window).map(|ts| ts.max(created).max(listing.purged(*id)));
+            let horizon_min = it.horizon_min(default, listing.purged(*id));
+            let own = horizon(it.window).map(|ts| ts.max(horizon_min));
             it.keep_from(own);
         }
         Ok(Retention {
@@ -303,6 +330,7 @@ impl RestoreService {
     ) -> Result<Option<Retained>, Failure> {
         let dropped = Some(at);
         let known = self.window.dropped.lock().get(&id).cloned();
+        // An entry without a name comes from a damaged definition. Reusing it would hide a repair.
         if let Some(known) = known.filter(|it| it.dropped == dropped && it.name.is_some()) {
             return Ok(Some(known));
         }
@@ -322,6 +350,8 @@ impl RestoreService {
                 }))
             }
             Ok(_) => Ok(None),
+            // The damaged definition may be repaired. Until then the collection counts as being on
+            // every channel with the server's window, or its records and files would be deleted.
             Err(error) if error.code() == Code::Corrupt => Ok(Some(Retained {
                 name: None,
                 channels: self.parts.channels.now(),
@@ -347,5 +377,71 @@ impl RestoreService {
         }
         kept.needs = Arc::new(needs);
         Ok(damage)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY: Duration = Duration::from_secs(86_400);
+
+    /// A collection that was created at timestamp 20.
+    fn collection(window: Duration, dropped: Option<u64>) -> Retained {
+        Retained {
+            name: None,
+            channels: Vec::new(),
+            window,
+            created: Timestamp(20),
+            dropped: dropped.map(Timestamp),
+            horizon: None,
+        }
+    }
+
+    #[test]
+    fn a_dropped_collection_needs_history_until_its_drop_leaves_the_window() {
+        // The case, the drop, the start of the window, and the horizon.
+        let rows = [
+            ("it exists", None, Some(50), Some(50)),
+            ("it has no window", None, None, None),
+            ("dropped within the window", Some(60), Some(50), Some(50)),
+            ("dropped at its start", Some(50), Some(50), Some(50)),
+            ("dropped before it", Some(49), Some(50), None),
+        ];
+        for (name, dropped, start, expected) in rows {
+            let mut retained = collection(DAY, dropped);
+            retained.keep_from(start.map(Timestamp));
+            assert_eq!(retained.horizon, expected.map(Timestamp), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_purge_and_the_creation_of_a_collection_limit_its_history() {
+        // The case, the collection's window, its last purge, and its earliest possible horizon.
+        let rows = [
+            ("the server's window", DAY, 0, 0),
+            ("a longer window", DAY * 2, 0, 20),
+            ("purged", DAY, 30, 30),
+            ("a longer window, purged", DAY * 2, 30, 30),
+        ];
+        for (name, window, purged, expected) in rows {
+            let found = collection(window, None).horizon_min(DAY, Timestamp(purged));
+            assert_eq!(found, Timestamp(expected), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_cut_only_shortens_a_window() {
+        // The case, the horizon, the cut, and the horizon after it.
+        let rows = [
+            ("a cut before the window", Some(50), 40, Some(50)),
+            ("a cut within the window", Some(50), 60, Some(60)),
+            ("a cut of everything", Some(50), u64::MAX, None),
+            ("no window", None, 60, None),
+        ];
+        for (name, horizon, cut, expected) in rows {
+            let found = horizon_after_cut(horizon.map(Timestamp), Timestamp(cut));
+            assert_eq!(found, expected.map(Timestamp), "{name}");
+        }
     }
 }

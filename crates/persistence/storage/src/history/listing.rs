@@ -246,6 +246,8 @@ impl Listing {
 /// The bases that stay: the one that a replay to `horizon` starts from, and fewer of the later ones
 /// the older they are.
 fn thinned(all: &BTreeSet<Timestamp>, horizon: Timestamp, now: Timestamp) -> BTreeSet<Timestamp> {
+    // A history that is shorter than the window has no base before the horizon. It is kept from its
+    // oldest base, or it would be deleted before it could grow.
     let Some(&first) = all.range(..=horizon).next_back().or(all.first()) else {
         return BTreeSet::new();
     };
@@ -256,5 +258,7 @@ fn thinned(all: &BTreeSet<Timestamp>, horizon: Timestamp, now: Timestamp) -> BTr
         both.is_some_and(|(period, next)| ts.unix_ms() / period == next.unix_ms() / period)
     };
     let later = all.range(first..).copied();
+    // A moment can be replayed from any earlier base, so thinning only makes replays longer. But
+    // without the first base, the moments up to the next one would be lost.
     later.filter(|&ts| ts == first || !is_spare(ts)).collect()
 }

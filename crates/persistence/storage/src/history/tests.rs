@@ -70,6 +70,30 @@ fn bases_are_thinned_with_age_and_the_one_before_the_horizon_stays() {
 }
 
 #[test]
+fn every_window_keeps_the_base_that_it_begins_with() {
+    // The case, and in minutes: the bases, the horizons, and the bases that are left.
+    let rows = [
+        ("no window", vec![10, 100], vec![], vec![]),
+        ("one window", vec![10, 100, 200], vec![150], vec![100, 200]),
+        ("a short history", vec![10, 20], vec![5], vec![10, 20]),
+        ("thinned", vec![10, 20, 50], vec![10], vec![10, 50]),
+        (
+            "two windows",
+            vec![10, 20, 50],
+            vec![10, 30],
+            vec![10, 20, 50],
+        ),
+    ];
+    for (case, all, horizons, expected) in rows {
+        let mut listing = Listing::new(2, bases(&all));
+        listing.take_obsolete(horizons.into_iter().map(minute), minute(240));
+        let left = listing.bases().map(|base| base.ts.unix_ms() / 60_000);
+        let left: Vec<u64> = left.collect();
+        assert_eq!(left, expected, "{case}");
+    }
+}
+
+#[test]
 fn changes_outlive_the_bases_before_them() {
     let mut names = bases(&[10, 100, 200]);
     let old_timeline = "history/0000000001/00000000000000000017.base".to_owned();
