@@ -19,7 +19,7 @@ pub struct Partner {
     pub term: u64,
     /// Orders what the primary has said within a term.
     pub generation: u64,
-    /// The name of the site; `None` if the primary acknowledged writes alone.
+    /// The name of the site; `None` if no site is known to have every acknowledged write.
     pub site: Option<String>,
 }
 
@@ -27,14 +27,15 @@ impl Partner {
     /// What the topology of a primary says about one of its groups.
     pub(crate) fn of(topology: &Topology, group: &Group) -> Self {
         let failover = &group.failover;
-        let is_waiting = failover.is_synchronous
-            && !matches!(failover.pairing, Pairing::Alone | Pairing::Leaving);
+        // A partner that is still joining or catching up may lack writes that the primary has
+        // acknowledged alone. Naming it would let a failover leave them behind without a warning.
+        let has_every_write = failover.is_synchronous && failover.pairing == Pairing::Paired;
         Self {
             term: group.term,
             generation: failover.generation,
             site: topology
                 .site(failover.partner)
-                .filter(|_| is_waiting)
+                .filter(|_| has_every_write)
                 .map(|it| it.name.clone()),
         }
     }
@@ -127,7 +128,31 @@ fn why_writes_may_be_missing(
 
 #[cfg(test)]
 mod tests {
+    use holdfast_meta::topology::Site;
+
     use super::*;
+
+    #[test]
+    fn only_a_synchronous_partner_that_has_caught_up_is_named() {
+        let topology = Topology::alone(Site::default());
+        // The pairing, whether acknowledgements wait for the partner, and whether it is named.
+        let rows = [
+            (Pairing::Alone, true, false),
+            (Pairing::Joining, true, false),
+            (Pairing::CatchingUp, true, false),
+            (Pairing::Paired, true, true),
+            (Pairing::Paired, false, false),
+            (Pairing::Leaving, true, false),
+        ];
+        for (pairing, is_synchronous, is_named) in rows {
+            let mut group = topology.groups[0].clone();
+            group.failover.partner = topology.me;
+            group.failover.pairing = pairing;
+            group.failover.is_synchronous = is_synchronous;
+            let partner = Partner::of(&topology, &group);
+            assert_eq!(partner.site.is_some(), is_named, "{pairing:?}");
+        }
+    }
 
     #[test]
     fn a_failover_is_refused_at_a_site_that_the_primary_did_not_wait_for() {
