@@ -183,7 +183,9 @@ async fn an_import_during_which_processes_ended_again_and_again_fails() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_text_that_no_model_takes_is_found_before_a_model_is_asked() {
     let lines = ["{\"text\": \"a\"}\n", "{\"text\": \"\"}\n"].map(str::to_owned);
-    let notes = notes(auto(field("id", DataType::Int64)), text("text"));
+    let mut notes = notes(auto(field("id", DataType::Int64)), text("text"));
+    // A nullable vector field would take an empty text.
+    notes.fields[2].nullable = false;
     let (world, _dir) = importing_into(notes, lines.into_iter()).await;
     let id = start(&world, "a.jsonl").await.unwrap();
     let JobState::Failed { reason, .. } = run(&world, id).await.state else {
