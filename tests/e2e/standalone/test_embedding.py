@@ -143,7 +143,7 @@ def test_a_field_never_gets_the_vectors_of_a_second_model(served):
         with refused(PARAMETER, 'one model .*"vowels".*holdfast models change'):
             client.alter_collection_function("c", "dense", other)
     client.drop_collection_function("c", "dense")
-    with refused(PARAMETER, "add a new field"):
+    with refused(PARAMETER, "holdfast models change"):
         client.add_collection_function("c", tei())
     client.add_collection_function("c", embedding())
 
