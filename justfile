@@ -88,6 +88,12 @@ drill-bench *flags:
     cargo build --release -p holdfast -p holdfast-drill
     target/release/holdfast-drill log-bench {{flags}}
 
+# Measure the figures of the manual on an idle machine, as root, and write its tables: just bench-manual --data FOLDER
+bench-manual *flags:
+    cargo build --release -p holdfast -p holdfast-drill
+    .venv/bin/pip install --quiet -r benches/recall/requirements.txt
+    .venv/bin/python benches/manual --bin target/release/holdfast {{flags}}
+
 # Measure the vector index beside other engines: just bench-index --data FOLDER --rows 20000
 bench-index *flags:
     python3 benches/ann/run.py {{flags}}

@@ -25,6 +25,7 @@ sys.path += [str(PROJECT / folder) for folder in ("tests/e2e/support", "deploy/p
 import holdfast  # noqa: E402 - found by the line above
 import sets  # noqa: E402
 from build_kind import require_release_build  # noqa: E402
+from figures import record  # noqa: E402
 from server import Server  # noqa: E402
 
 NAME = "rows"
@@ -81,6 +82,7 @@ def main() -> None:
     for way, figures in measured.items():
         rate, cpu = map(statistics.median, zip(*figures, strict=True))
         rates.append(rate)
+        record(f"{way}, rows/s", rate)
         print(f"{way}: {rate:,.0f} rows a second; the client needs {cpu:.1f} CPU ms for 1,000")
     print(f"ratio: {rates[1] / rates[0]:.1f}")
 

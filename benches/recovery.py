@@ -14,7 +14,7 @@ Standalone servers keep their objects in SeaweedFS on this machine. The parts, a
     loss          a server that takes 5 MB/s is killed, and another one is made from its bucket; worst of `--losses`
 
 For all but `backups`, a proxy delays reads by 63 ms and writes by 100 ms, as S3 does, and a table compares the results
-with their targets. The exit code is 1 if an answer is wrong or a target is missed.
+with their targets. The exit code is 1 if an answer is wrong. A missed target is marked, and fails nothing.
 """
 
 from __future__ import annotations
@@ -46,6 +46,7 @@ import bulk  # noqa: E402 - found by the line above
 import sets  # noqa: E402
 from backups import Operator, moment  # noqa: E402
 from build_kind import require_release_build  # noqa: E402
+from figures import record  # noqa: E402
 
 # That of the tests, which mypy takes for this file.
 from recovery import NO_ARCHIVE, wait_for_archive  # type: ignore[attr-defined]  # noqa: E402
@@ -149,8 +150,8 @@ def copy_beside_searches(client: MilvusClient, operator: Operator, queries: np.n
     print(f"{what}; p99 of searches {during:.2f} ms, {during / before:.2f} times the quiet {before:.2f} ms", flush=True)
 
 
-def backups(options: argparse.Namespace, folder: Path, stack: contextlib.ExitStack) -> bool:
-    """Returns whether the new server answers like the old one."""
+def backups(options: argparse.Namespace, folder: Path, stack: contextlib.ExitStack) -> None:
+    """Fails unless the new server answers like the old one."""
     env, source = {}, [str(folder / "old" / "objects")]
     if options.store == "bucket":
         s3 = SeaweedFS(folder).start()
@@ -172,8 +173,9 @@ def backups(options: argparse.Namespace, folder: Path, stack: contextlib.ExitSta
         client = MilvusClient(new.start(timeout=600).uri)
         first = hits(client, queries[:1])
     is_same = first == expected[0][:1] and (hits(client, queries), hash_of_rows(client, len(base))) == expected
-    print(f"the hits of {len(queries)} queries and a hash over all rows: {'the same' if is_same else 'DIFFERENT'}")
-    return is_same
+    if not is_same:
+        raise RuntimeError("the new server has other hits or other rows than the old one")
+    print(f"the hits of {len(queries)} queries and a hash over all rows are the same")
 
 
 @dataclass
@@ -252,6 +254,7 @@ class Figures:
             # A drop goes on changing definitions after its answer.
             time.sleep(1.5)
         median = statistics.median(taken)
+        record("branch, s", median)
         result = f"{median:.3f} s (median of 5, worst {max(taken):.3f} s), {put / 1e3:.0f} kB put"
         self.add(f"branch of {rows:,} flushed rows", "0.4 s, no rows copied", result, median <= 0.4 and put < 1e6)
 
@@ -271,6 +274,7 @@ class Figures:
             Operator(server, self.folder).run("restore", *words)
             found = client.search(NAME, [vectors[-1]], limit=1, consistency_level="Strong")
             taken = time.monotonic() - began
+            record(f"{what}, s", taken)
             put = sum(size for path, size in self.proxy.puts[puts:] if "/data/" in path)
             indexed = client.describe_index(NAME, "v")["indexed_rows"]
             check("the nearest row", found[0][0]["id"], rows - 1)
@@ -358,8 +362,8 @@ def check(what: str, found: int, expected: int) -> None:
         raise RuntimeError(f"{what}: {found} instead of {expected}")
 
 
-def figures(options: argparse.Namespace, folder: Path, stack: contextlib.ExitStack) -> bool:
-    """Returns whether all targets are met."""
+def figures(options: argparse.Namespace, folder: Path, stack: contextlib.ExitStack) -> None:
+    """Measures the parts that have targets, and prints their table."""
     s3 = SeaweedFS(folder).start()
     stack.callback(s3.stop)
     proxy = S3Proxy(s3)
@@ -374,10 +378,9 @@ def figures(options: argparse.Namespace, folder: Path, stack: contextlib.ExitSta
     for part, run in (("idle", measure.idle), ("inserts", measure.inserts), ("large-branch", measure.large_branch)):
         if part in parts:
             run()
-    return all(is_met for *_, is_met in measure.results)
 
 
-def main() -> int:
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("parts", nargs="*", default=list(PARTS), metavar="PART", help="what to measure")
     parser.add_argument("--bin", type=Path, required=True, help="the holdfast binary")
@@ -390,13 +393,11 @@ def main() -> int:
         parser.error(f"there is no part {min(unknown)}: choose from {', '.join(PARTS)}")
     require_release_build(options.bin)
     os.environ["HOLDFAST_BIN"] = str(options.bin.resolve())
-    is_good = True
     for run, is_wanted in ((backups, "backups" in options.parts), (figures, set(options.parts) != {"backups"})):
         if is_wanted:
             with tempfile.TemporaryDirectory(prefix="recovery-") as folder, contextlib.ExitStack() as stack:
-                is_good &= run(options, Path(folder), stack)
-    return 0 if is_good else 1
+                run(options, Path(folder), stack)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

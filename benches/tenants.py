@@ -4,8 +4,8 @@
     python benches/tenants.py --bin target/release/holdfast
 
 The quiet tenant sends one search at a time, with random pauses. The busy one keeps `--connections` searches under way,
-from another process. Rounds with and without it alternate, so that load from other programs affects both. The exit code
-is 1 if the quiet tenant's p99 is more than three times what it is alone.
+from another process. Rounds with and without it alternate, so that load from other programs affects both. The target
+is a p99 of at most three times what it is alone. A missed target is marked, and fails nothing.
 """
 
 from __future__ import annotations
@@ -30,6 +30,7 @@ from pymilvus.grpc_gen import milvus_pb2
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests/e2e/support"))
 
 from build_kind import require_release_build
+from figures import record
 from server import Server
 from servers.http2 import Connection, message
 
@@ -104,9 +105,9 @@ def latencies(port: int, request: bytes, seconds: float) -> list[float]:
     return found
 
 
-def measure(server: Server, args: argparse.Namespace) -> float:
-    """Prints a table, and returns the largest factor."""
-    port, factors = int(server.grpc_address.rsplit(":", 1)[1]), []
+def measure(server: Server, args: argparse.Namespace) -> None:
+    """Prints a table."""
+    port = int(server.grpc_address.rsplit(":", 1)[1])
     quiet = prepare(server, "quiet", QUIET_ROWS, 1)
     print("| busy tenant's searches | per second alone | shared | quiet p50, p99 alone (ms) | shared | factor of p99 |")
     print("|---|---|---|---|---|---|")
@@ -122,13 +123,17 @@ def measure(server: Server, args: argparse.Namespace) -> float:
                 shared += latencies(port, quiet, args.seconds)
                 rates.append(busy.result())
             before, after = (np.percentile(times, [50, 99]) for times in (alone, shared))
-            factors.append(after[1] / before[1])
+            factor = after[1] / before[1]
+            verdict = f"{factor:.1f}" + (", missed" if factor > FACTOR_MAX else "")
+            record(f"{name}: busy alone, searches/s", unshared)
+            record(f"{name}: busy shared, searches/s", float(np.mean(rates)))
+            record(f"{name}: quiet alone, p99 ms", before[1])
+            record(f"{name}: quiet shared, p99 ms", after[1])
             shown = " | ".join(f"{p50:.2f}, {p99:.2f}" for p50, p99 in (before, after))
-            print(f"| {name} | {unshared:.0f} | {np.mean(rates):.0f} | {shown} | {factors[-1]:.1f} |", flush=True)
-    return float(max(factors))
+            print(f"| {name} | {unshared:.0f} | {np.mean(rates):.0f} | {shown} | {verdict} |", flush=True)
 
 
-def main() -> int:
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--bin", type=Path, required=True)
     parser.add_argument("--loads", nargs="+", choices=LOADS, default=list(LOADS))
@@ -141,10 +146,10 @@ def main() -> int:
     with tempfile.TemporaryDirectory() as folder:
         server = Server(Path(folder) / "data", Path(folder) / "log").start()
         try:
-            return int(measure(server, args) > FACTOR_MAX)
+            measure(server, args)
         finally:
             server.kill9()
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

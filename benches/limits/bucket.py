@@ -24,6 +24,7 @@ from setup import Finding, Setup, case, memory, target
 import bulk
 import sets
 from companion import Companion
+from figures import record
 from s3 import ACCESS_KEY, BUCKET, SECRET_KEY
 from server import free_port
 
@@ -167,6 +168,8 @@ def cold_search(setup: Setup) -> Iterator[Finding]:
             searches = Searches(setup, container, data.queries[number:])
             samples.append([searches.search()[0], *fetched(container)])
     elapsed, requests, megabytes = np.median(samples, axis=0)
+    for what, value in (("elapsed ms", elapsed), ("requests", requests), ("MB", megabytes)):
+        record(f"cold, {what}", value)
     yield target("cold: median", elapsed, 500, "ms")
     yield target("cold: fetched since the start", megabytes, 32, "MB")
     yield Finding("cold: requests since the start", f"{requests:,.0f}")
@@ -179,7 +182,11 @@ def cold_search(setup: Setup) -> Iterator[Finding]:
         yield Finding("warming: a search", "{:,.1f} requests, {:,.2f} MB".format(*before / count))
         for _ in range(ROUNDS):
             searches.turn()
-        yield Finding("warm: requests", f"{(fetched(container) - before)[0]:,.0f}")
+        requests, megabytes = (fetched(container) - before) / (ROUNDS * TURN)
+        warm = (("elapsed ms", statistics.median(searches.elapsed)), ("requests", requests), ("MB", megabytes))
+        for what, value in warm:
+            record(f"warm, {what}", value)
+        yield Finding("warm: requests", f"{requests * ROUNDS * TURN:,.0f}")
         yield searches.cost("warm")
         yield target("warm: CPU time", statistics.median(searches.cpu), 4, "ms")
         yield filtered_recall(setup, container, data)

@@ -12,6 +12,7 @@ from typing import Any
 
 import numpy as np
 from container import Container
+from figures import record
 from growth import AMPLE, LIMIT, NAME, RECALL_MIN, flush, vectors_of
 from pymilvus import DataType, MilvusClient
 from setup import Finding, Setup, case, target
@@ -168,11 +169,14 @@ def filter_kinds(setup: Setup) -> Iterator[Finding]:
                     passed += len(keys)
                 recalls.append(found / (CHECKED * LIMIT))
                 share, ms = passed / CHECKED / len(rows), statistics.median(seconds[1:]) / CALLS * 1e3
+                record(f"{fields}: {name}", ratio)
+                record(f"share: {name}", share)
                 details = f"{share:.2%} pass; {ms:.2f} ms, after {seconds[0]:.2f} s for the first {CALLS} calls"
                 yield target(f"{fields}: {name} ({details})", ratio, 2, "times")
             ratio, _, hits = _measure(container, client, queries, lambda _: ("", bool), group_by_field="language")
             yield target(f"{fields}: no filter, grouped by a field with {len(hits[-1])} values", ratio, 2, "times")
             lowest = min(recalls)
+            record(f"{fields}: lowest recall", lowest)
             yield Finding(f"{fields}: lowest recall", f"{lowest:.2f}", f"at least {RECALL_MIN}", lowest >= RECALL_MIN)
 
 

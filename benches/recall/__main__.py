@@ -81,7 +81,7 @@ def main() -> int:
         options.keep = (options.keep or Path(stack.enter_context(tempfile.TemporaryDirectory()))).resolve()
         for data in options.data:
             stored = Stored(sets.load(Path(data), options.rows, public_sets.QUERIES, options.metric), options)
-            measured.append(results := Results(stored.title))
+            measured.append(results := Results(stored.title, stored.load()["cpu_seconds"]))
             for part in options.parts:
                 note(f"{stored.title}: {part}")
                 PARTS[part](stored, results)

@@ -60,8 +60,12 @@ class Results:
     """All that was measured on one set."""
 
     title: str
+    #: The server's CPU time from its start until all rows had their final index.
+    load_cpu_seconds: float
     #: The points of the plot, by series.
     series: dict[str, list[Point]] = dataclasses.field(default_factory=dict)
+    #: A search of a tenth of the rows, and one of all.
+    sizes: list[Point] = dataclasses.field(default_factory=list)
     ratios: list[Ratio] = dataclasses.field(default_factory=list)
     checks: list[Check] = dataclasses.field(default_factory=list)
 
@@ -164,6 +168,7 @@ def growth(stored: Stored, results: Results) -> None:
         timed = in_turns(searchers, np.arange(len(vectors.queries)))
         small, large = (running[p.label].explain(sizes[p.label].workload(OWN), params, p) for p in timed)
     assert small.distances and large.distances
+    results.sizes = [small, large]
     what = f"{_name(target)} over {len(tenth.vectors.rows):,} rows"
     results.ratios.append(Ratio(what, large.mean_ms / small.mean_ms, GOALS[TENTH]))
     results.ratios.append(Ratio(f"{what}, in distances", large.distances / small.distances, None))

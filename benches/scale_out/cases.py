@@ -22,6 +22,8 @@ from traffic import NAME, Calls
 WARM_UP = 4
 #: Seconds after which nothing is left of the work that a call has caused.
 SETTLE = 12
+#: The most that the timers of an idle process use.
+IDLE_CORES = 0.04
 INSERTS_A_SECOND = 200
 #: The first search after each insert asks the stream-nodes. So as many searches as inserts belong to the background, and
 #: this many more are measured. On a saturated machine the background would share batches, and become cheaper.
@@ -51,6 +53,8 @@ class Bench:
 
     def warm_up(self, under: Deployment, seconds: float = WARM_UP) -> None:
         traffic.send(under.ports, seconds, traffic.searches(self.queries, self.options.clients))
+        # Live recall goes on with its samples after the searches, which would count as background.
+        wait_until("all nodes are idle", lambda: is_idle(under), traffic.PATIENCE)
 
     def background(self, under: Deployment, *beside: Calls) -> dict[str, Usage]:
         """What each process uses in a second with only these calls."""
@@ -80,6 +84,13 @@ class Bench:
             # Negative times show that the background became cheaper, so this stays out of the ratios too.
             result.case += ", on too few cores"
         self.record(result)
+
+
+def is_idle(under: Deployment) -> bool:
+    """Whether no process but etcd uses more than `IDLE_CORES` during the next seconds."""
+    with under.usage() as used:
+        time.sleep(2)
+    return all(it.seconds / 2 <= IDLE_CORES for name, it in used.items() if name != "etcd")
 
 
 def replicas(bench: Bench) -> None:

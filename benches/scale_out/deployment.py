@@ -24,7 +24,7 @@ class Usage(NamedTuple):
 
 
 class Deployment:
-    """A cluster with default settings and a folder as its object store, or a standalone server."""
+    """A cluster with a folder as its object store and without a scrub, or a standalone server."""
 
     def __init__(self, binary: Path, folder: Path, logs: Path, channels: int):
         self.binary, self.folder, self.logs, self.channels = binary, folder, logs, channels
@@ -74,6 +74,9 @@ class Deployment:
                 "HOLDFAST_IMPORT__LOCATION": str(self.imports),
                 # A short run takes the path of a large import too.
                 "HOLDFAST_IMPORT__DIRECT_BYTES_MIN": str(1 << 20),
+                # The scrub's work would count as that of the calls, or as their background.
+                "HOLDFAST_SCRUB__INTERVAL": "0s",
+                "HOLDFAST_SCRUB__QUICK_INTERVAL": "0s",
             }
             self.cluster.nodes.append(node)
 

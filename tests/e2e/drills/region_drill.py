@@ -20,6 +20,7 @@ from pathlib import Path
 
 import numpy as np
 from cluster import Etcd
+from figures import record
 from files import files_in
 from link import Link
 from region_load import COLLECTION, ROW_BYTES, Ledger, repeating
@@ -101,6 +102,8 @@ class Drills:
             rate = sum(len(write.keys) for write in ledger.writes) * ROW_BYTES / self.options.seconds
             merges = primary.metric("holdfast_worker_compactions_total")
             median, p99 = np.percentile(lags, [50, 99]) * 1000
+            record("lag, median ms", median)
+            record("lag, p99 ms", p99)
             show("load", f"{rate / 1e6:.1f} MB/s, {merges:.0f} merges")
             show("lag", f"median {median:.0f} ms, p99 {p99:.0f} ms, of {len(lags)}", "p99 300 ms", p99 <= 300)
             assert not ledger.failures, ledger.failures[0]
@@ -120,6 +123,7 @@ class Drills:
                     pauses.append(max(later - earlier for earlier, later in itertools.pairwise(ends)))
             assert not ledger.failures, ledger.failures[0]
             show("calls that failed", f"none of {len(ledger.writes)} inserts and as many reads")
+            record("switchover, s", max(pauses))
             show("pause of writes", spread(pauses), "1 s", max(pauses) <= 1)
 
     def failover(self) -> None:
@@ -143,6 +147,8 @@ class Drills:
                 self._fail_back(regions, old, new, unflushed + RETRY_LOG_BYTES)
                 new.region("salvage", "apply")
                 assert not ledger.lost(new), "acknowledged writes were not salvaged"
+            record("forced failover, s", max(writable))
+            record("lost in a forced failover, s", max(losses))
             show("writable after", spread(writable), "2 s", max(writable) <= 2)
             show("loss before the salvage", spread(losses), "1 s", max(losses) < 1)
             show("salvaged", f"all {salvaged} rows")
@@ -168,6 +174,7 @@ class Drills:
                 for number in range(self.options.faults):
                     takeovers += self._fault(regions, ledger, witness, must_fail_over=number % 3 == 0)
             show("two sites acknowledging", f"never, in {self.options.faults} faults")
+            record("automatic failover, s", max(takeovers))
             show("writable after", spread(takeovers), "10 s", max(takeovers) <= 10)
             self._settle(regions)[0].region("salvage", "apply")
 
@@ -196,6 +203,7 @@ class Drills:
             old.wait_for("primary", is_synchronous=True)
             writes = [ledger.write(old, 1) for _ in range(50)]
             median, longest = np.percentile([write.ended - write.began for write in writes], [50, 100]) * 1000
+            record("synchronous insert, ms", median)
             target = self.options.round_trip + 10
             show("insert", f"median {median:.0f} ms, longest {longest:.0f} ms", f"{target:.0f} ms", median <= target)
             self._lose(regions, ledger, old)
