@@ -176,7 +176,6 @@ def filter_kinds(setup: Setup) -> Iterator[Finding]:
             ratio, _, hits = _measure(container, client, queries, lambda _: ("", bool), group_by_field="language")
             yield target(f"{fields}: no filter, grouped by a field with {len(hits[-1])} values", ratio, 2, "times")
             lowest = min(recalls)
-            record(f"{fields}: lowest recall", lowest)
             yield Finding(f"{fields}: lowest recall", f"{lowest:.2f}", f"at least {RECALL_MIN}", lowest >= RECALL_MIN)
 
 

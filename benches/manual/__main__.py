@@ -18,7 +18,6 @@ PROJECT = Path(__file__).resolve().parents[2]
 sys.path += [str(PROJECT / folder) for folder in ("tests/e2e/support", "benches")]
 
 import pages  # noqa: E402 - needs the line above
-import sets  # noqa: E402
 from build_kind import build_kind, require_release_build  # noqa: E402
 from run import Run  # noqa: E402
 from steps import STEPS  # noqa: E402
@@ -33,7 +32,7 @@ def parse() -> argparse.Namespace:
     add = parser.add_argument
     add("steps", nargs="*", metavar="STEP", help="measure only these steps, even if they have figures")
     add("--bin", type=Path, required=True, help="a release build, with holdfast-drill beside it")
-    add("--data", type=Path, required=True, help=f"text embeddings: {sets.DATA_HELP}")
+    add("--data", type=Path, required=True, help="text embeddings: a folder or a .npy file; see benches/sets.py")
     add("--work", type=Path, default=PROJECT / "target/manual", metavar="FOLDER", help="for rows, logs and figures")
     add("--load-only", action="store_true", help="only load the rows, which needs no idle machine")
     options = parser.parse_args()

@@ -32,9 +32,8 @@ class Run:
 
     def __init__(self, binary: Path, data: Path, work: Path):
         self.binary, self.data, self.work = binary, data, work
-        self.version = subprocess.run([binary, "--version"], capture_output=True, text=True, check=True).stdout.split()[
-            1
-        ]
+        printed = subprocess.run([binary, "--version"], capture_output=True, text=True, check=True).stdout
+        self.version = printed.split()[1]
         self.machine = machine()
         with binary.open("rb") as file:
             identity = f"{hashlib.file_digest(file, 'sha256').hexdigest()} {data} {self.machine}"
@@ -106,7 +105,7 @@ class Run:
         return self.folder / f"{name}.json"
 
     def _start(self, name: str, command: str) -> subprocess.Popen[bytes]:
-        out = self.folder / name
+        out = self.results_folder(name)
         shutil.rmtree(out, ignore_errors=True)
         out.mkdir()
         places = {
