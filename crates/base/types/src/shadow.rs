@@ -105,12 +105,18 @@ impl FieldSchema {
 }
 
 impl CollectionSchema {
+    /// Each shadow field, with the name that a switch gives it.
+    pub fn shadows(&self) -> impl Iterator<Item = (&str, &FieldSchema)> {
+        let fields = self.fields.iter();
+        fields.filter_map(|it| Some((Shadow::split(&it.name)?.0, it)))
+    }
+
     /// The shadow of the field with this name. The field itself does not exist yet while a collection gets its
     /// first embeddings.
     #[must_use]
     pub fn shadow_of(&self, live: &str) -> Option<&FieldSchema> {
-        let mut fields = self.fields.iter();
-        fields.find(|it| Shadow::split(&it.name).is_some_and(|(name, _)| name == live))
+        let found = self.shadows().find(|(name, _)| *name == live);
+        found.map(|(_, shadow)| shadow)
     }
 
     /// The vector fields that clients know.

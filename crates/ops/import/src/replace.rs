@@ -84,7 +84,7 @@ async fn exchange(new: Collection<'_>, old: Collection<'_>) -> anyhow::Result<Op
         Some(_) if refused.to_string().contains(NAME_IS_TAKEN) => {
             server.call(request!(DropCollectionRequest, old)).await?;
             server.call(rename).await?;
-            Ok(Some("This server can't exchange two collections, so the name was missing for a moment. Holdfast can after release 0.5.0.".to_owned()))
+            Ok(Some("This server can't exchange two collections, so the name was missing for a moment. Holdfast 0.6.0 and later can.".to_owned()))
         }
         Some(_) => Err(refused.into()),
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_types::{CollectionSchema, FieldSchema, shadow::Shadow};
+use holdfast_types::{CollectionSchema, shadow::Shadow};
 
 use crate::CollectionMeta;
 
@@ -57,7 +57,7 @@ pub fn differences(before: Option<&CollectionMeta>, after: Option<&CollectionMet
 /// What has happened to the shadow fields, under the names of the fields that clients know.
 fn model_changes(before: &CollectionSchema, after: &CollectionSchema) -> Vec<String> {
     let mut found = Vec::new();
-    for (live, shadow) in shadows_of(before) {
+    for (live, shadow) in before.shadows() {
         match after.field_by_id(shadow.id) {
             None => found.push(format!("second model of field {live} dropped")),
             // The first embeddings of a collection are listed as an added field.
@@ -67,15 +67,11 @@ fn model_changes(before: &CollectionSchema, after: &CollectionSchema) -> Vec<Str
             Some(_) => {}
         }
     }
-    let added = shadows_of(after).filter(|(_, it)| before.field_by_id(it.id).is_none());
+    let added = after
+        .shadows()
+        .filter(|(_, it)| before.field_by_id(it.id).is_none());
     found.extend(added.map(|(live, _)| format!("second model of field {live} added")));
     found
-}
-
-/// Each shadow field, with the name that a switch gives it.
-fn shadows_of(schema: &CollectionSchema) -> impl Iterator<Item = (&str, &FieldSchema)> {
-    let fields = schema.fields.iter();
-    fields.filter_map(|it| Some((Shadow::split(&it.name)?.0, it)))
 }
 
 /// What a collection consists of, each by its kind and name. Shadow fields are left out, with their

@@ -260,11 +260,7 @@ fn target(
 
 /// The name of the field with a shadow that a request means.
 fn with_shadow(schema: &CollectionSchema, named: &str) -> Result<String, Failure> {
-    let shadows = schema
-        .fields
-        .iter()
-        .filter_map(|it| Shadow::split(&it.name));
-    let mut meant: Vec<&str> = shadows.map(|(live, _)| live).collect();
+    let mut meant: Vec<&str> = schema.shadows().map(|(live, _)| live).collect();
     meant.retain(|live| named.is_empty() || named == *live);
     match *meant {
         [only] => Ok(only.to_owned()),
