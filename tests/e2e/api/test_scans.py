@@ -6,6 +6,7 @@ import bulk
 import numpy as np
 import pytest
 from pymilvus import DataType, MilvusClient
+from server import wait_until
 
 pytestmark = pytest.mark.process
 
@@ -49,8 +50,8 @@ def test_few_rows_get_no_graph_and_their_scans_follow_the_target(start_server):
         client.flush("c")
         described = client.describe_index("c", "v")
         assert (described["state"], described["indexed_rows"], described["pending_index_rows"]) == ("Finished", ROWS, 0)
-        client.refresh_load("c")
-        assert [it.index_name for it in client._get_connection().get_query_segment_info("c")] == [""]
+        served = wait_until("the segment is served", lambda: client._get_connection().get_query_segment_info("c"))
+        assert [it.index_name for it in served] == [""]
         check()
 
         fill(client, "flat", "FLAT")
