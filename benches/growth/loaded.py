@@ -9,7 +9,6 @@ import os
 import re
 import shutil
 import statistics
-import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
@@ -20,6 +19,7 @@ from bucket import on_bucket
 from container import MIB, Container
 from growth import objects
 from mixtures import LIMIT, Mixtures, chunks
+from progress import note
 from pymilvus import DataType, MilvusClient
 from pymilvus.grpc_gen import milvus_pb2
 
@@ -36,11 +36,6 @@ TURN = 5
 
 #: What was measured at one size, by name.
 Point = dict[str, Any]
-
-
-def note(text: str) -> None:
-    """Reports progress."""
-    print(f"{time.strftime('%H:%M:%S')} {text}", file=sys.stderr, flush=True)
 
 
 class Session:

@@ -14,8 +14,9 @@ import pyarrow.parquet as pq
 from bucket import fetched
 from container import MIB, settled
 from growth import evict
-from loaded import NAME, TIMEOUT, Folder, Point, Session, cpu_ms, note
+from loaded import NAME, TIMEOUT, Folder, Point, Session, cpu_ms
 from mixtures import SUBJECTS, Embeddings, Mixtures, chunks
+from progress import note
 from pymilvus.bulk_writer import bulk_import, get_import_progress
 from server import wait_until
 

@@ -18,6 +18,7 @@ from typing import Any
 
 import figures
 import public_sets
+from progress import note
 from steps import Step
 
 PROJECT = Path(__file__).resolve().parents[2]
@@ -147,8 +148,3 @@ def machine() -> str:
     cores = "virtual cores" if " hypervisor" in processor else "cores"
     gib = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
     return f"{os.cpu_count()} {cores} ({name}{vectors}) and {gib:.0f} GiB of memory"
-
-
-def note(text: str) -> None:
-    """Reports progress."""
-    print(f"{time.strftime('%H:%M:%S')} {text}", flush=True)

@@ -218,6 +218,8 @@ def bucket(run: Run) -> str:
 @block
 def replicas(run: Run) -> str:
     found = {(it["case"], it["nodes"]): it for it in run.figures("replicas")}
+    if any(case.endswith("on too few cores") for case, _ in found):
+        raise SystemExit("Other work has disturbed the step replicas. Name it to measure it again, on an idle machine.")
 
     def row(nodes: int) -> list[Any]:
         cpu_ms = found["searches", nodes]["cpu_ms"]

@@ -28,7 +28,8 @@ import report  # noqa: E402
 import sets  # noqa: E402
 from build_kind import require_release_build  # noqa: E402
 from parts import DEFAULT_TARGET, PARTS, Results  # noqa: E402
-from stored import Stored, note  # noqa: E402
+from progress import note  # noqa: E402
+from stored import Stored  # noqa: E402
 
 USUAL_PARTS = ["cost", "start", "change", "applications"]
 

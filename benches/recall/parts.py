@@ -23,6 +23,9 @@ PLOTTED_TARGETS = (0.9, 0.99)
 CAUTIOUS = {"search.lower_effort": "false"}
 #: The server has this many queries to find its effort, and this many to recover from a change.
 LEARNING, RECOVERY = 2_000, 1_000
+#: A target is timed over this many queries. Once in several thousand, the server mistakes them for another kind and
+#: briefly returns to its cautious effort, so the mean of a shorter run would depend on chance.
+TIMED = 5_000
 #: The recall of so many queries in a row may be `DIP` below the target during a change, and otherwise `TOLERANCE`.
 WINDOW, DIP, TOLERANCE = 200, 0.05, 0.01
 BEST_FIXED, TENTH = "the best fixed effort", "a tenth of the rows"
@@ -106,7 +109,7 @@ def cost(stored: Stored, results: Results) -> None:
                     if rival.startswith(LISTS):
                         rivals[rival] = [peer.searcher(setting, batch) for setting in _around(peer.settings, target)]
             searchers = {f"{rival}:{n}": search for rival, pair in rivals.items() for n, search in enumerate(pair)}
-            point, *others = in_turns({name: application.searcher(own, params)} | searchers, numbers)
+            point, *others = in_turns({name: application.searcher(own, params)} | searchers, own.stream(TIMED, seed=1))
             results.series[TARGETS].append(application.explain(own, params, point))
         results.checks.append(Check(f"{name}, own queries: while timed", point.recall, target - TOLERANCE))
         for rival in rivals:
@@ -165,7 +168,7 @@ def growth(stored: Stored, results: Results) -> None:
         for name, size in sizes.items():
             _learn(running[name], size, OWN, target)
         searchers = {name: running[name].searcher(size.workload(OWN), params) for name, size in sizes.items()}
-        timed = in_turns(searchers, np.arange(len(vectors.queries)))
+        timed = in_turns(searchers, stored.workload(OWN).stream(TIMED, seed=1))
         small, large = (running[p.label].explain(sizes[p.label].workload(OWN), params, p) for p in timed)
     assert small.distances and large.distances
     results.sizes = [small, large]

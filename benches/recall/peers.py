@@ -8,8 +8,9 @@ import time
 
 import faiss
 import numpy as np
+from progress import note
 from searches import Searcher, in_turns
-from stored import Stored, note
+from stored import Stored
 from workloads import OWN, faiss_metric
 
 #: Lists with 4-bit product codes, and a graph over 8-bit codes. Both rescore their best candidates by the vectors.

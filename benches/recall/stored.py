@@ -10,7 +10,6 @@ import json
 import os
 import re
 import shutil
-import sys
 import tempfile
 import time
 from collections.abc import Iterator
@@ -18,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 import bulk
+from progress import note
 from pymilvus import DataType, MilvusClient
 from server import Server
 from sets import Vectors
@@ -28,11 +28,6 @@ COLLECTION = "rows"
 TIMEOUT = 4 * 3_600
 #: The last merges begin after 100 s without writes.
 QUIET_SECONDS = 130
-
-
-def note(text: str) -> None:
-    """Reports progress."""
-    print(f"{time.strftime('%H:%M:%S')} {text}", file=sys.stderr, flush=True)
 
 
 class Stored:
