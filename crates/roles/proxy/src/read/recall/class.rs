@@ -17,6 +17,9 @@ use crate::read::effort::usual_recall;
 const MISSES_PER_LEVEL: f32 = 3.0;
 /// The least recall target of a reference search.
 const REFERENCE_RECALL_MIN: f32 = 0.98;
+/// The share of the nearest rows that a reference search is expected to miss, at most. A sample can't see
+/// those misses, so the measured recall is that much too high.
+const REFERENCE_MISSES_MAX: f32 = 0.006;
 
 /// The searches that the metrics show together.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -103,7 +106,9 @@ impl Class {
     /// search would read all vectors.
     pub(super) fn reference_level(&self, level: f32) -> i32 {
         // Classes whose effort may fall take many samples, and need cheaper ones.
-        let margin = if self.may_lower { 2 } else { 4 };
+        let margin_min = if self.may_lower { 2 } else { 4 };
+        let fewer_misses = (1.0 - self.target()) / REFERENCE_MISSES_MAX;
+        let margin = margin_min.max(fewer_misses.log(MISSES_PER_LEVEL).ceil() as i32);
         let mut levels = (level.ceil() as i32 + margin).max(0)..*LEVELS.end();
         let is_high = |level: &i32| self.recall_at(*level as f32) >= REFERENCE_RECALL_MIN;
         levels.find(is_high).unwrap_or(*LEVELS.end())
@@ -125,4 +130,44 @@ impl Class {
 /// How many times fewer hits than the target allows indexes may miss at a level.
 pub(super) fn correction(level: f32) -> f32 {
     MISSES_PER_LEVEL.powf(level.max(0.0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lower_target_gets_a_reference_that_is_further_above_its_level() {
+        // The target, the level of the answers, and that of their reference.
+        let rows = [
+            (0.98, 0.0, 2),
+            (0.98, -4.0, 0),
+            (0.95, -0.5, 2),
+            (0.9, -0.5, 3),
+            (0.9, -4.0, 2),
+            (0.7, 0.0, 4),
+            (0.7, 3.0, 6),
+        ];
+        for (target, level, expected) in rows {
+            let class = Class {
+                labels: Labels {
+                    collection: CollectionId(1),
+                    field: FieldId(1),
+                    is_filtered: false,
+                    is_fixed: false,
+                },
+                index: None,
+                target: f32::to_bits(target),
+                hits: 3,
+                has_radius: false,
+                is_max_sim: false,
+                may_lower: true,
+            };
+            assert_eq!(
+                class.reference_level(level),
+                expected,
+                "{target} at {level}"
+            );
+        }
+    }
 }
