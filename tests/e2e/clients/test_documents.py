@@ -94,6 +94,12 @@ def test_each_format_gives_its_text_and_its_headings(shell, tmp_path, name):
     assert shell("search", name, "Third")[0]["entity"]["path"] == f"{name}/c.pdf"
 
 
+def test_the_title_of_a_page_is_no_passage_of_its_own(shell, tmp_path, name):
+    files = {"a.html": "<title>Mower</title><h1>Blades</h1>Sharp", "b.html": "<title>Hose</title><h1>Hose</h1>Long"}
+    shell("import", save(tmp_path / name, files))
+    assert passages(shell, name, "heading", "text") == [("Mower > Blades", "Blades\n\nSharp"), ("Hose", "Hose\n\nLong")]
+
+
 @pytest.mark.parametrize("kind", ["sentences", "no spaces", "chinese", "gaps"])
 def test_passages_fit_and_lose_nothing(shell, tmp_path, name, kind):
     texts = {"sentences": " ".join(prose(300)), "no spaces": "x" * 20_000, "chinese": "狼的冬天很长。" * 500}

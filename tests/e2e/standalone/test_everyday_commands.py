@@ -48,6 +48,8 @@ def test_collections_databases_and_aliases(shell, write, name):
     assert (described["aliases"], described["functions"][0]["type"]) == (["library"], "BM25")
 
     assert "still has collections" in shell.refused("databases", "drop", name)
+    assert "is an alias of books" in shell.refused("drop", f"{name}.library", "--dry-run")
+    assert "removes: library" in shell.refused("drop", f"{name}.books", "--dry-run")
     assert 'did you mean "library"' in shell.refused("aliases", "drop", f"{name}.libary")
     shell("aliases", "drop", f"{name}.library")
     shell("collections", "drop", f"{name}.books")

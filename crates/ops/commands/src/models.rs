@@ -62,7 +62,7 @@ pub struct ChangeFlags {
     model: Option<String>,
     /// What runs the model. Without this, the provider of the present model, or else the one that the server
     /// has.
-    #[arg(long, value_parser = ["local", "openai", "tei"])]
+    #[arg(long, visible_alias = "model-server", value_parser = ["local", "openai", "tei"])]
     provider: Option<String>,
     /// A further parameter of the TextEmbedding function, such as dim=256.
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_param)]
@@ -156,7 +156,13 @@ pub async fn run(remote: &RemoteFlags, command: ModelsCommand) -> anyhow::Result
         }
     };
     let models = target.models(remote, client).await?;
-    Ok(status(target, &models)?.shown(remote.json))
+    let mut answer = status(target, &models)?;
+    if matches!(command, ModelsCommand::Discard { .. }) {
+        answer
+            .text
+            .push_str("Dropped the vectors of the other model.\n");
+    }
+    Ok(answer.shown(remote.json))
 }
 
 async fn start_change(
@@ -268,8 +274,9 @@ fn status(target: &Target, models: &[FieldModel]) -> anyhow::Result<Answer> {
         "dim",
         "missing_rows",
     ];
-    let none = "no model fills a field: `holdfast models change --text FIELD` adds embeddings";
-    let mut answer = Answer::listing(models.iter().map(row).collect(), &columns, none);
+    let change = target.command("change");
+    let none = format!("no model fills a field: `{change} --text FIELD` adds embeddings");
+    let mut answer = Answer::listing(models.iter().map(row).collect(), &columns, &none);
     for model in models {
         let (text, name) = (&mut answer.text, name(model));
         let [compare, switch, discard] =

@@ -295,6 +295,18 @@ pub async fn drop_collection(remote: &RemoteFlags, flags: &DropFlags) -> anyhow:
     if let Some(namespace) = &flags.namespace {
         return drop_namespace(remote, flags, at, namespace).await;
     }
+    // The server would refuse both drops, which a dry run must show.
+    ensure!(
+        !described.aliases.iter().any(|alias| alias == name),
+        "{collection} is an alias of {}: name the collection, or drop the alias with `holdfast aliases drop {}`",
+        described.collection_name,
+        operand(collection)
+    );
+    ensure!(
+        described.aliases.is_empty(),
+        "{collection} still has aliases, which `holdfast aliases drop` removes: {}",
+        described.aliases.join(", ")
+    );
     let effect = match described.schema {
         Some(schema) if schema.enable_namespace => {
             format!("This drops {collection} with all its namespaces.")

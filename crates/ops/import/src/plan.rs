@@ -133,7 +133,10 @@ pub(crate) fn plan(
     let mut new = wire::CollectionSchema::default();
     let (mut schema, properties) = match existing {
         Some(existing) => {
-            if options.analyzer.is_some() || options.model.is_some() {
+            let names_model = options.model.is_some()
+                || options.model_server.is_some()
+                || !options.model_params.is_empty();
+            if options.analyzer.is_some() || names_model {
                 notes.push(
                     "The collection keeps the analyzer and the model that it has.".to_owned(),
                 );

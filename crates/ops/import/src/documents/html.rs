@@ -80,8 +80,7 @@ impl Reader<'_> {
             b"script" | b"style" | b"noscript" | b"template" | b"iframe" | b"svg" | b"nav" => {
                 self.skipped = Some((name.to_owned(), 1));
             }
-            // The title is the heading until there is an `h1`.
-            b"title" => self.outline.begin_heading(1),
+            b"title" => self.outline.begin_heading(0),
             [b'h', digit @ b'1'..=b'6'] => self.outline.begin_heading(digit - b'0'),
             b"td" | b"th" => self.outline.begin_cell(),
             _ => self.separate(name),

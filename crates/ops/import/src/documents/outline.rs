@@ -83,7 +83,7 @@ impl Outline {
         }
     }
 
-    /// Begins a section with a heading of this level, from 1. Its text follows.
+    /// Begins a section with a heading of this level, or with the title of the document at level 0. Its text follows.
     pub(super) fn begin_heading(&mut self, level: u8) {
         // A heading without text of its own appears in the passages of its subsections.
         let is_only_parent = |(above, title): &(u8, String)| {
@@ -127,7 +127,9 @@ impl Outline {
         // One passage more than the maximum shows that the document is too long.
         let room = PASSAGES_MAX + 1 - self.passages.len();
         if room > 0 && !self.section.is_empty() {
-            let titles = Vec::from_iter(self.headings.iter().map(|(_, title)| title.as_str()));
+            let mut titles = Vec::from_iter(self.headings.iter().map(|(_, title)| title.as_str()));
+            // The first heading of a document often repeats its title.
+            titles.dedup();
             let heading: Rc<str> = titles.join(" > ").into();
             for text in cuts::passages(&self.section, self.tokens_max).take(room) {
                 self.passages.push(Passage {
