@@ -319,7 +319,9 @@ def test_a_large_import_follows_a_clock_that_went_back_by_less_than_is_noticed(n
 def test_a_scheduled_backup_follows_a_boot_with_a_clock_that_is_days_behind(new_site):
     site = new_site(clock=True)
     site.create()
-    site.schedule("yearly", "--keep", "last=1")
+    rules = ("--every", "1d", "--keep", "last=1", "--test-restore-every", "7d", "--to", site.folder)
+    site.run("backup", "schedule", "add", "daily", *rules)
+    wait_until_safe(site.run)
     boot([site.clock], -3 * DAY)
     site.server.start()
     site.put([10])

@@ -200,8 +200,10 @@ def test_what_only_old_backups_need_goes_to_the_cheaper_class(clouds, amazon, en
             return all(re.search("moved 1 object .*moved 0 objects", text) for text in details)
 
         wait_until("the transitions are done", transitions_are_done, 120, 0.5)
+        # A schedule would follow the first restore with a backup, which would need the moved object too.
+        for schedule in "az", "again", "s3":
+            operator.run("backup", "schedule", "remove", schedule)
         for scheme, place in places.items():
-            operator.run("backup", "schedule", "remove", {"gs": "again"}.get(scheme, scheme))
             assert len(cheap(scheme)) == 1
             operator.run("restore", "collection", "dropped", "--from", f"{place}/old", "--as", f"from_{scheme}")
             assert fingerprint(client, f"from_{scheme}") == before
