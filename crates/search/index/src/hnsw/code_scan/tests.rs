@@ -22,8 +22,8 @@ const QUERIES: usize = 30;
 
 /// Vectors around 40 centres, which `shape` changes by row, dimension and value, and their index.
 struct Rows {
-    data: VectorData<'static>,
-    queries: &'static [f32],
+    vectors: Vec<f32>,
+    queries: Vec<f32>,
     index: HnswIndex,
     cancel: Cancel,
 }
@@ -52,9 +52,12 @@ impl Rows {
         let mut random = || rng.random_range(-1.0..1.0_f32);
         let centres: Vec<f32> = (0..40 * dim).map(|_| spread * random()).collect();
         let value = |at| shape(at / dim, at % dim, centres[at % centres.len()] + random());
-        let values: Vec<f32> = (0..(COUNT + QUERIES) * dim).map(value).collect();
-        let (data, queries) = values.leak().split_at(COUNT * dim);
-        let data = VectorData::F32 { dim, data };
+        let mut vectors: Vec<f32> = (0..(COUNT + QUERIES) * dim).map(value).collect();
+        let queries = vectors.split_off(COUNT * dim);
+        let data = VectorData::F32 {
+            dim,
+            data: &vectors,
+        };
         let built = build_hnsw(
             &data,
             None,
@@ -65,10 +68,17 @@ impl Rows {
         let index = HnswIndex::open(built.unwrap().into()).unwrap();
         let index = index.forced(Forced::Method(scan_for(dim)));
         Self {
-            data,
+            vectors,
             queries,
             index,
             cancel: Cancel::new(),
+        }
+    }
+
+    fn data(&self) -> VectorData<'_> {
+        VectorData::F32 {
+            dim: self.index.dim(),
+            data: &self.vectors,
         }
     }
 
@@ -79,25 +89,24 @@ impl Rows {
 
     fn derive_sign_codes(&self) {
         let (signs, metric) = (&self.index.signs, self.index.metric());
-        signs.encoder(metric, || SignEncoder::of_column(&self.data, metric));
-        signs.derive(&self.data, metric, &self.cancel).unwrap();
+        signs.encoder(metric, || SignEncoder::of_column(&self.data(), metric));
+        signs.derive(&self.data(), metric, &self.cancel).unwrap();
     }
 
     fn exact(&self, query: &QueryVector, allow: AllowedRows<'_>) -> Vec<Neighbor> {
         let (metric, within) = (self.index.metric(), &DistanceRange::ALL);
-        flat_search(&self.data, query, metric, allow, 10, within, &self.cancel).unwrap()
+        flat_search(&self.data(), query, metric, allow, 10, within, &self.cancel).unwrap()
     }
 
     /// A search for ten hits, whose beam is so wide that it scans.
     fn search<'a>(
-        &'a self,
+        data: &'a VectorData<'a>,
         index: &'a HnswIndex,
         query: &'a QueryVector,
         allow: AllowedRows<'a>,
         recall: Option<f32>,
         cancel: &'a Cancel,
     ) -> Search<'a> {
-        let data = &self.data;
         Search {
             index,
             blind_spots: index.blind_spots(data, &drop),
@@ -121,13 +130,13 @@ impl Rows {
 
     /// The recall of scans, and the share of the allowed rows that 1-bit codes rule out in the last.
     fn scan(&self, allow: AllowedRows<'_>, recall: Option<f32>) -> (f32, f32) {
-        let index = &self.index;
+        let (data, index) = (&self.data(), &self.index);
         let metric = index.metric();
         let mut found = 0;
         let mut kept = Vec::new();
         // The first scans of an index have no codes yet.
         for query in self.queries() {
-            let search = self.search(index, &query, allow, recall, &self.cancel);
+            let search = Self::search(data, index, &query, allow, recall, &self.cancel);
             let distance =
                 CodeDistances::new(index, &float_query(&query, metric), &search.distances);
             kept = search.possible_hits(&distance.unwrap()).unwrap();
@@ -135,7 +144,7 @@ impl Rows {
             for candidate in &kept {
                 assert!(search.allows(candidate.node) && seen.insert(candidate.node));
             }
-            let (hits, stats) = with_distance(&self.data, &query, metric, search).unwrap();
+            let (hits, stats) = with_distance(data, &query, metric, search).unwrap();
             assert_eq!(stats.method, scan_for(index.dim()));
             let exact = self.exact(&query, allow);
             found += exact.iter().filter(|hit| hits.exact.contains(hit)).count();
@@ -148,12 +157,7 @@ impl Rows {
     /// Returns the mean number of vectors that a page has read.
     fn check_pages(&self, allow: AllowedRows<'_>) -> usize {
         const PAGE: usize = 40;
-        let Self {
-            data,
-            index,
-            cancel,
-            ..
-        } = self;
+        let (data, index, cancel) = (&self.data(), &self.index, &self.cancel);
         self.derive_sign_codes();
         let query = &self.queries().next().unwrap();
         let all = flat_search(
@@ -266,7 +270,7 @@ fn uneven_rows_and_dimensions_lose_no_hit() {
 fn a_scan_finds_the_same_in_any_blocks_also_if_vectors_are_null() {
     let metric = Metric::L2;
     let rows = Rows::new(256, metric, |_, _, x| x);
-    let Rows { data, cancel, .. } = &rows;
+    let (data, cancel) = (&rows.data(), &rows.cancel);
     let query = &rows.queries().next().unwrap();
     // Only the even rows of the segment have a vector.
     let segment_rows = Vec::from_iter((0..COUNT as u32).map(|row| 2 * row));
@@ -314,11 +318,12 @@ fn scans_lose_the_same_hits_with_and_without_derived_codes() {
         let rows = Rows::around(0.0, dim, metric, |_, _, x| x);
         rows.derive_sign_codes();
         let uncoded = rows.index.clone().with_sign_codes(SignCodes::default());
+        let data = &rows.data();
         let mut lossy = 0;
         for query in rows.queries() {
             let hits = |index, cancel| {
-                let search = rows.search(index, &query, AllowedRows::All, Some(0.9), cancel);
-                let (found, _) = with_distance(search.data, &query, metric, search).unwrap();
+                let search = Rows::search(data, index, &query, AllowedRows::All, Some(0.9), cancel);
+                let (found, _) = with_distance(data, &query, metric, search).unwrap();
                 found.exact
             };
             let no_memory = no_memory();
