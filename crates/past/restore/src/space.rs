@@ -58,6 +58,8 @@ pub struct Trimmed {
     purged: HashMap<CollectionId, Timestamp>,
     /// When history was last given up, in monotonic time.
     at: Option<Duration>,
+    /// The reads up to this timestamp have had [`DEAD_ROWS_MARGIN`] to end.
+    reads_ended: Timestamp,
 }
 
 impl Trimmed {
@@ -70,12 +72,23 @@ impl Trimmed {
         self.purged = purges.filter(|(_, ts)| *ts > Timestamp::ZERO).collect();
     }
 
+    fn note_reads_ended(&mut self, until: Timestamp) {
+        self.reads_ended = self.reads_ended.max(until);
+    }
+
     /// Returns the timestamp before which a collection's history was given up.
     #[must_use]
     pub fn before(&self, id: CollectionId) -> Timestamp {
         self.purged
             .get(&id)
             .map_or(self.all, |ts| self.all.max(*ts))
+    }
+
+    /// Returns the timestamp up to which neither the history nor a running read needs a collection's
+    /// dead rows.
+    #[must_use]
+    pub fn droppable(&self, id: CollectionId) -> Timestamp {
+        self.before(id).min(self.reads_ended)
     }
 }
 
@@ -125,7 +138,9 @@ impl RestoreService {
     /// The moments that this coordinator has given up.
     #[must_use]
     pub fn trimmed(&self) -> Trimmed {
-        self.space.trimmed.lock().clone()
+        let mut trimmed = self.space.trimmed.lock().clone();
+        trimmed.note_reads_ended(self.start_of_window(DEAD_ROWS_MARGIN));
+        trimmed
     }
 
     /// Gives up the history before `cut`, and deletes at once what nothing needs.

@@ -10,7 +10,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use holdfast_meta::ProtectedTimestamp;
-use holdfast_restore::{DEAD_ROWS_MARGIN, Trimmed};
+use holdfast_restore::Trimmed;
 use holdfast_runtime::Clock;
 use holdfast_types::{CollectionId, Failure, Timestamp};
 
@@ -25,9 +25,8 @@ const RENEWAL_MAX_MS: u64 = 60_000;
 pub(crate) struct DeadRows {
     /// No read is older than this, except those in `read_at`.
     retained_from: Timestamp,
-    /// The history that was trimmed, and the latest timestamp up to which a trim may shorten the
-    /// retention.
-    trimmed: (Trimmed, Timestamp),
+    /// The history that was trimmed, which shortens the retention.
+    trimmed: Trimmed,
     /// For each collection that is being iterated, the earliest timestamp whose rows are kept.
     read_at: BTreeMap<CollectionId, Timestamp>,
 }
@@ -42,7 +41,7 @@ impl DeadRows {
     /// The timestamp up to which the collection's deleted rows may be dropped, inclusive.
     pub(crate) fn droppable(&self, collection: CollectionId) -> Timestamp {
         let read_at = self.read_at.get(&collection).copied();
-        let trimmed = self.trimmed.0.before(collection).min(self.trimmed.1);
+        let trimmed = self.trimmed.droppable(collection);
         read_at
             .unwrap_or(Timestamp::MAX)
             .min(self.retained_from.max(trimmed))
@@ -71,10 +70,7 @@ fn evaluate(
     }
     let dead_rows = DeadRows {
         retained_from: Timestamp::from_unix_ms(ago(options.dead_rows_retention)),
-        trimmed: (
-            Trimmed::default(),
-            Timestamp::from_unix_ms(ago(DEAD_ROWS_MARGIN)),
-        ),
+        trimmed: Trimmed::default(),
         read_at,
     };
     (dead_rows, abandoned)
@@ -86,7 +82,7 @@ impl CoordinatorService {
         let notes = self.parts.catalog.protected().await?;
         let now_ms = self.wall_clock().unix_ms();
         let (mut dead_rows, abandoned) = evaluate(&self.options, &*self.parts.clock, notes);
-        dead_rows.trimmed.0 = self.restore.trimmed();
+        dead_rows.trimmed = self.restore.trimmed();
         let kept = Duration::from_millis(now_ms.saturating_sub(dead_rows.kept_from().unix_ms()));
         metrics::dead_rows_kept(kept.as_secs_f64());
         for note in &abandoned {

@@ -208,11 +208,9 @@ impl RestoreService {
                 self.parts.catalog.unprotect(&note).await?;
             }
         }
-        while self.start_of_window(DEAD_ROWS_MARGIN) <= now
-            && self.parts.clock.monotonic() < deadline
-        {
-            sleep(POLL).await;
-        }
+        // Timestamps may be days ahead of the clock, so this does not wait until the clock passes `now`.
+        sleep(DEAD_ROWS_MARGIN).await;
+        self.space.trimmed.lock().note_reads_ended(now);
         self.note_trimmed(only, now)?;
         self.wait_for_merges(deadline).await
     }

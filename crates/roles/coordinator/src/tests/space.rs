@@ -1,4 +1,4 @@
-//! Space that is freed while a base of the recovery window is being written.
+//! Trims of the history at awkward times.
 
 use std::{sync::Arc, time::Duration};
 
@@ -68,4 +68,20 @@ async fn a_trim_spares_the_files_of_a_base_that_is_being_written() {
     written.unwrap();
     store.verify(&needed).await.unwrap();
     assert!(store.verify(&garbage).await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_trim_frees_dead_rows_at_once_although_timestamps_are_ahead_of_the_clock() {
+    let w = World::new().await;
+    w.collection().await;
+    let tomorrow = Timestamp::from_unix_ms(w.service.hlc.now().unix_ms() + 86_400_000);
+    w.service.hlc.observe(tomorrow);
+    let droppable = async || w.service.dead_rows().await.unwrap().droppable(w.c().id);
+    assert!(droppable().await < tomorrow);
+
+    let trimming = Box::pin(w.service.restore.trim_history(Duration::ZERO));
+    let ended = tokio::time::timeout(Duration::from_secs(60), trimming).await;
+    // The fake stream-node flushes no channel, which the trim reports after its passes.
+    drop(ended.expect("the trim does not wait for the clock"));
+    assert!(droppable().await >= tomorrow);
 }
