@@ -82,14 +82,16 @@ async fn export(cx: &Context, target: &Target, flags: &[&str]) -> anyhow::Result
     Ok(rows)
 }
 
+/// The command refuses a namespace without rows. That refusal counts as an empty file, so that the
+/// caller's comparison with the model notices a wrong one.
 async fn export_file(cx: &Context, name: &str, flags: &[&str]) -> anyhow::Result<Rows> {
     let file = cx.path(&format!("{}.jsonl", cx.new_name("export")));
-    cx.command(
-        &cx.client()?.node,
-        &[&["export", name, "--to", &file], flags].concat(),
-    )
-    .await
-    .success()?;
+    let args = [&["export", name, "--to", &file], flags].concat();
+    let done = cx.command(&cx.client()?.node, &args).await;
+    if done.code == 1 && done.stderr.contains("has no namespace \"") {
+        return Ok(Rows::new());
+    }
+    done.success()?;
     let parse = || {
         let mut rows = Rows::new();
         for line in fs::read_to_string(&file)?.lines() {
