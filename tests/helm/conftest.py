@@ -70,3 +70,4 @@ def new_release(kubelet, s3):
     yield make
     for release in made:
         release.kill()
+        kubelet.delete_volumes(release.namespace)

@@ -138,6 +138,13 @@ class Kubelet(threading.Thread):
         for pod in pods:
             pod.join()
 
+    def delete_volumes(self, namespace: str) -> None:
+        """Frees the disk space of a namespace whose pods have ended. Each log-node reserves 768 MiB."""
+        claims = {uid for pod in self.pods.values() if pod.namespace == namespace for uid in pod.claims.values()}
+        for uid in claims:
+            if (self.folder / uid).exists():
+                shutil.rmtree(self.folder / uid)
+
 
 def identity(manifest: dict) -> tuple[str, str]:
     """Namespace and name."""

@@ -43,7 +43,8 @@ class Pod(threading.Thread):
         self.exits: list[int] = []
         self._volumes = threading.Lock()
         claims = kubelet.api.items(f"/api/v1/namespaces/{self.namespace}/persistentvolumeclaims")
-        self._claims = {claim["metadata"]["name"]: claim["metadata"]["uid"] for claim in claims}
+        #: The uid of each claim of its namespace, by name.
+        self.claims = {claim["metadata"]["name"]: claim["metadata"]["uid"] for claim in claims}
 
     @property
     def is_down(self) -> bool:
@@ -175,7 +176,7 @@ class Pod(threading.Thread):
         """The folder of a volume. That of a claim outlives the pod."""
         volume = next(volume for volume in self.spec["volumes"] if volume["name"] == name)
         if claim := volume.get("persistentVolumeClaim"):
-            return self.kubelet.folder / self._claims[claim["claimName"]]
+            return self.kubelet.folder / self.claims[claim["claimName"]]
         return self.folder / name
 
     def update_volumes(self) -> bool:

@@ -141,7 +141,7 @@ def test_a_standby_site_survives_the_loss_of_the_primary(new_release, tier):
         site.create_secret("holdfast-login", {"root-password": "a long password", "token": "root:a long password"})
         tiers = (*ZONES, "standby", *own, *["synchronous"] * (tier == "synchronous"))
         # A busy machine must not look like a lost region.
-        site.apply(tiers, "etcd.replicas=1,settings.region.peer_timeout=10s,settings.proxy.connection_age_max=1s")
+        site.apply(tiers, "settings.region.peer_timeout=10s,settings.proxy.connection_age_max=1s")
     authorities = "".join(site.secret("holdfast-tls", "ca.crt") for site in (east, west))
     for site in (east, west):
         site.create_secret("holdfast-sites", {"ca.crt": authorities})
