@@ -81,9 +81,30 @@ pub(super) async fn claim(
         second.put_named(MARKER, id).await?;
     }
     // Also write the owner object, so that the bucket can be the cluster's store after a bootstrap.
-    let id = cluster.split_once(ISOLATED).map_or(cluster, |(id, _)| id);
-    second.claim(id).await?;
+    second.claim(cluster_id(cluster)).await?;
     Ok(is_new)
+}
+
+/// The id of the cluster in the text that [`owner`] returns.
+fn cluster_id(cluster: &str) -> &str {
+    cluster.split_once(ISOLATED).map_or(cluster, |(id, _)| id)
+}
+
+/// Checks that the owner object would let a server of this cluster start on the bucket. A missing
+/// object passes, because a start writes it.
+///
+/// # Errors
+/// The object is damaged or names another cluster, or the store is unreachable.
+pub(super) async fn check_owner(second: &Store, cluster: &str) -> Result<(), Failure> {
+    let id = cluster_id(cluster);
+    match second.get_named(OWNER).await {
+        Ok(owner) if owner != id.as_bytes() => Err(Failure::invalid(format!(
+            "its object `{OWNER}` does not name this cluster, so no server would start on it after a bootstrap: \
+             unless another cluster uses the bucket, delete that object"
+        ))),
+        Ok(_) | Err(StorageError::NotFound { .. }) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Whether the store has the marker of this cluster.

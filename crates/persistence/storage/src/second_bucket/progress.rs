@@ -112,7 +112,11 @@ impl Progress {
         let Some((store, cluster)) = self.claimed.lock().clone() else {
             return Ok(None);
         };
-        Ok(claim::is_ours(&store, &cluster).await?.then_some(store))
+        if !claim::is_ours(&store, &cluster).await? {
+            return Ok(None);
+        }
+        claim::check_owner(&store, &cluster).await?;
+        Ok(Some(store))
     }
 
     /// Whether the second bucket is known to hold this server's history, and nothing later.

@@ -527,6 +527,23 @@ async fn stores_of_others_and_one_that_has_more_are_left_as_they_are() {
     assert!(!world.has(&file).await);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_bucket_on_which_no_server_would_start_is_not_offered_for_inspection() {
+    let mut world = World::new("ours", bucket()).await;
+    world.create("books").await;
+    world.restart().await;
+    let (second, progress) = (&world.server.second, &world.parts.progress);
+    assert!(progress.store().await.unwrap().is_some());
+
+    let owner = Path::from("cluster");
+    second.put(&owner, "ou".into()).await.unwrap();
+    let refusal = progress.store().await.map(drop).unwrap_err();
+    assert!(refusal.message.contains("delete that object"), "{refusal}");
+
+    second.delete(&owner).await.unwrap();
+    assert!(progress.store().await.unwrap().is_some());
+}
+
 /// Returns a shard that has just appeared with rows, and its file.
 async fn restore() -> (World, ShardId, ObjectPath) {
     let mut world = World::new("ours", bucket()).await;
