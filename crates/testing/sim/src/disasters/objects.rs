@@ -293,7 +293,13 @@ pub(super) async fn watch_deletions(cx: Context) {
                 .all(|table| cx.is_in_window(table, start))
                 && !cx.model.has_loss(start, now())
             {
-                needed.extend(store.in_history());
+                let mut in_history = store.in_history();
+                // A seeding replaces the bases and discards the site's manifests. Those that the new
+                // bases name are copied afterwards, which the last scrub checks.
+                if before.union(listed).any(|name| name.starts_with("seed/")) {
+                    in_history.retain(|name, _| !name.starts_with("man/"));
+                }
+                needed.extend(in_history);
             }
             if let Some((name, user)) = needed.iter().find(|(name, _)| deleted.contains(*name)) {
                 cx.violation(
