@@ -6,7 +6,7 @@ use holdfast_journal::manifest::LogManifest;
 use holdfast_types::{ChannelId, LogSegment};
 use holdfast_wal_protocol::{bootstrap::UploadedSegment, meta::ManifestRef};
 
-use crate::{error::LogStoreError, store::LogStore};
+use crate::{error::LogStoreError, names::Attempt, store::LogStore};
 
 impl LogStore {
     /// All segments that were uploaded completely. A log manifest is written last, so an upload
@@ -42,6 +42,7 @@ impl LogStore {
                     checksum: crc32c::crc32c(&bytes),
                     key: key.into(),
                 },
+                is_rebuilt: folder.path.ends_with(&format!("/{}/", Attempt::REBUILT)),
             };
             let of_log = found.entry(segment.log).or_default();
             of_log.insert(segment.segment, uploaded);

@@ -34,6 +34,16 @@ pub struct Attempt {
     pub number: u64,
 }
 
+impl Attempt {
+    /// The attempt of a segment that a bootstrap rebuilds from the archive. It comes from no disk, and
+    /// the segment number is new, so one fixed attempt is enough.
+    pub const REBUILT: Self = Self {
+        storage: StorageId([0; 16]),
+        generation: 0,
+        number: 0,
+    };
+}
+
 impl fmt::Display for Attempt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{}-{}", self.storage, self.generation, self.number)

@@ -4,9 +4,12 @@
 //! failure: it collects promises, finds the end, and completes the copies. So the bootstrap only
 //! has to decide which segment is the last, without missing an acknowledged entry.
 //!
+//! The last segment is one of the newest writer. That writer has recovered the log before its first
+//! segment, so what an earlier writer has beyond that point was never acknowledged, however long it is.
+//!
 //! A log-node does not know whether a segment without a recorded end belongs to the log: the writer
 //! may have been rolling to it, or may have abandoned the roll. But while the roll was undecided,
-//! an entry was acknowledged only when the earlier segment had it too. So of several such segments,
+//! an entry was acknowledged only when the earlier segment had it too. So of one writer's segments,
 //! the one with the longest tail has every acknowledged entry.
 
 use std::collections::BTreeMap;
@@ -32,6 +35,8 @@ pub struct UploadedSegment {
     pub last: Lsn,
     /// The segment's log manifest.
     pub manifest: ManifestRef,
+    /// Whether a bootstrap made the segment from the archive, so that no writer had its epoch.
+    pub is_rebuilt: bool,
 }
 
 /// What log-nodes and object storage still have of a log whose metadata is lost.
@@ -89,13 +94,35 @@ impl Remains<'_> {
             .unwrap_or(Epoch(0))
     }
 
+    /// The position of the log's last entry, as far as the disks and uploads have it. `None` if they
+    /// have no segment.
+    #[must_use]
+    pub fn last(&self, next: &Continuation) -> Option<Lsn> {
+        let known = self.known(next);
+        self.last_segment(&known)
+            .map(|segment| known[&segment].longest)
+    }
+
+    /// The segment in which the log ends.
+    fn last_segment(&self, known: &BTreeMap<LogSegment, Known>) -> Option<LogSegment> {
+        // The bootstrap that rebuilt a segment has fenced no writer, and may have been interrupted
+        // while disks with more entries were away.
+        let is_rebuilt = |segment| self.uploaded.get(segment).is_some_and(|it| it.is_rebuilt);
+        let written = known.iter().filter(|(segment, _)| !is_rebuilt(segment));
+        let newest_writer = written.map(|(_, known)| known.epoch).max();
+        known
+            .iter()
+            .filter(|(_, known)| Some(known.epoch) >= newest_writer)
+            .max_by_key(|(segment, known)| (known.longest, **segment))
+            .map(|(segment, _)| *segment)
+    }
+
     /// Rebuilds the metadata of the log. The log's next owner needs an epoch above that of `next`.
     #[must_use]
     pub fn view(&self, next: &Continuation) -> LogView {
         let mut known = self.known(next);
-        let last = known
-            .iter_mut()
-            .max_by_key(|(segment, known)| (known.longest.max(before(known.first)), **segment));
+        let last = self.last_segment(&known);
+        let last = last.and_then(|segment| Some((segment, known.get_mut(&segment)?)));
         let mut view = LogView::default();
         let mut first = next.covered.next();
         let mut open = None;
@@ -109,8 +136,8 @@ impl Remains<'_> {
                 first = end.next();
             } else {
                 let descriptor = descriptor(known, SegmentState::Open);
-                view.segments.insert(*segment, descriptor);
-                open = Some(*segment);
+                view.segments.insert(segment, descriptor);
+                open = Some(segment);
             }
         }
         let open = open.unwrap_or_else(|| {
@@ -330,18 +357,57 @@ mod tests {
         check(&images, &[(segment(1), 5, Some(7)), (begun, far, None)]);
     }
 
-    #[test]
-    fn segments_that_only_object_storage_has_are_found() {
-        let uploaded = UploadedSegment {
-            epoch: Epoch(2),
-            first: Lsn(1),
-            last: Lsn(4),
+    /// Like [`image`], with the segments of a later writer.
+    fn later_image(segments: &[(u64, u64, u64, Option<u64>)]) -> LogImage {
+        let mut image = image(segments);
+        for held in image.segments.values_mut() {
+            held.epoch = Epoch(4);
+        }
+        image
+    }
+
+    fn uploaded(epoch: u64, first: u64, last: u64, is_rebuilt: bool) -> UploadedSegment {
+        UploadedSegment {
+            epoch: Epoch(epoch),
+            first: Lsn(first),
+            last: Lsn(last),
             manifest: ManifestRef {
                 key: "m".into(),
                 bytes: 1,
                 checksum: 2,
             },
-        };
+            is_rebuilt,
+        }
+    }
+
+    #[test]
+    fn a_replaced_writer_loses_to_its_successor_although_its_tail_is_longer() {
+        // The first writer was cut off while it rolled to segment 2.
+        let replaced = image(&[(1, 1, 10, None), (2, 11, 19, None)]);
+        for successors_last in [10, 11] {
+            let successor = later_image(&[(3, 11, successors_last, None)]);
+            check(
+                &[replaced.clone(), successor],
+                &[(segment(1), 1, Some(10)), (segment(3), 11, None)],
+            );
+        }
+    }
+
+    #[test]
+    fn an_upload_replaces_the_tail_of_an_earlier_epoch_only_if_a_writer_wrote_it() {
+        let held = image(&[(1, 1, 10, None), (2, 11, 19, None)]);
+        for (is_rebuilt, last) in [(false, 12), (true, 19)] {
+            let remains = Remains {
+                images: vec![&held],
+                uploaded: BTreeMap::from([(segment(3), uploaded(4, 11, 12, is_rebuilt))]),
+            };
+            assert_eq!(remains.last(&next()), Some(Lsn(last)));
+        }
+    }
+
+    #[test]
+    fn segments_that_only_object_storage_has_are_found() {
+        let uploaded = uploaded(2, 1, 4, false);
         let held = image(&[(2, 5, 9, None)]);
         let remains = Remains {
             images: vec![&held],

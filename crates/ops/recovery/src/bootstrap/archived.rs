@@ -8,17 +8,9 @@ use holdfast_history::Replay;
 use holdfast_log_store::{Attempt, LogStore};
 use holdfast_types::{ChannelId, Epoch, LogSegment};
 use holdfast_wal_protocol::{
-    Entry, StorageId,
+    Entry,
     bootstrap::{Continuation, Remains, UploadedSegment},
     meta::{LogView, SegmentDescriptor, SegmentState, segment_number},
-};
-
-/// The upload attempt of a rebuilt log segment. It comes from no disk, and the segment number is
-/// new, so one fixed attempt is enough.
-const ATTEMPT: Attempt = Attempt {
-    storage: StorageId([0; 16]),
-    generation: 0,
-    number: 0,
 };
 
 /// Uploads the records, and returns the metadata of a log that has only them. `next` is advanced
@@ -46,7 +38,7 @@ pub(super) async fn make_log(
             state: SegmentState::Sealed { end: last },
             copies: next.copies.clone(),
         };
-        let mut upload = objects.upload(log, segment, &descriptor, last, ATTEMPT);
+        let mut upload = objects.upload(log, segment, &descriptor, last, Attempt::REBUILT);
         let mut batches = replay.records();
         while let Some(batch) = batches.try_next().await? {
             let entries = batch.into_iter();
@@ -58,6 +50,7 @@ pub(super) async fn make_log(
             first,
             last,
             manifest: upload.finish().await?,
+            is_rebuilt: true,
         };
         remains.uploaded.insert(segment, uploaded);
         next.epoch = Epoch(epoch.0 + 1);
@@ -69,9 +62,8 @@ pub(super) async fn make_log(
 /// Removes trailing segments that [`make_log`] wrote during an interrupted bootstrap. Their empty
 /// records would be mistaken for proof that no write was lost there.
 pub(super) fn forget_earlier_attempts(uploaded: &mut BTreeMap<LogSegment, UploadedSegment>) {
-    let folder = format!("/{ATTEMPT}/");
     while let Some(last) = uploaded.last_entry()
-        && last.get().manifest.key.contains(&folder)
+        && last.get().is_rebuilt
     {
         last.remove();
     }
@@ -79,33 +71,27 @@ pub(super) fn forget_earlier_attempts(uploaded: &mut BTreeMap<LogSegment, Upload
 
 #[cfg(test)]
 mod tests {
-    use holdfast_log_store::Folder;
     use holdfast_types::Lsn;
-    use holdfast_wal_protocol::{messages::ClusterId, meta::ManifestRef};
+    use holdfast_wal_protocol::meta::ManifestRef;
 
     use super::*;
 
     #[test]
     fn only_segments_of_a_bootstrap_that_end_the_log_are_forgotten() {
-        let of_disk = Attempt {
-            storage: StorageId([7; 16]),
-            ..ATTEMPT
-        };
-        let attempts = (1..).zip([ATTEMPT, of_disk, ATTEMPT, ATTEMPT]);
-        let segments = attempts.map(|(number, attempt)| {
-            let segment = LogSegment(number);
-            let folder = Folder::new(ClusterId([0; 16]), ChannelId(0), segment, attempt);
+        let rebuilt = (1..).zip([true, false, true, true]);
+        let segments = rebuilt.map(|(number, is_rebuilt)| {
             let uploaded = UploadedSegment {
                 epoch: Epoch(1),
                 first: Lsn(number),
                 last: Lsn(number),
                 manifest: ManifestRef {
-                    key: folder.manifest().into(),
+                    key: "m".into(),
                     bytes: 1,
                     checksum: 2,
                 },
+                is_rebuilt,
             };
-            (segment, uploaded)
+            (LogSegment(number), uploaded)
         });
         let mut uploaded = segments.collect();
         forget_earlier_attempts(&mut uploaded);

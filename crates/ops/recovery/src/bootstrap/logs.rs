@@ -87,11 +87,10 @@ impl Logs<'_> {
             covered: covered.lsn.max(stored.unwrap_or_default()),
             copies: self.copies(id).context("no log-node accepts writes")?,
         };
-        let held = remains.images.iter().flat_map(|log| log.segments.values());
-        let on_disks = held.map(|held| held.certain).max();
+        let is_on_disks = remains.images.iter().any(|log| !log.segments.is_empty());
         let archive = recovered.archive(id).await?;
         let archived = archive.list().await?.last();
-        if on_disks.is_none() && !self.disks_suffice && archived > Lsn(0) {
+        if !is_on_disks && !self.disks_suffice && archived > Lsn(0) {
             archived::forget_earlier_attempts(&mut remains.uploaded);
         }
         let mut contents: BTreeMap<LogSegment, LogContents> = BTreeMap::new();
@@ -106,14 +105,14 @@ impl Logs<'_> {
         let mut view = remains.view(&next);
         // A copy of a bucket may lack a segment. What follows it would be applied to a state that
         // never existed, so the log ends there, unless nothing before it is needed.
-        while on_disks.is_none() {
+        loop {
             let before = before_first(&view);
             let count = remains.uploaded.len();
             let is_cut_off = remains.uploaded.iter().any(|(number, segment)| {
                 let read = contents.get(number);
                 segment.last <= before && read.is_some_and(|read| read.first_needed.is_some())
             });
-            if is_cut_off {
+            if is_cut_off && !is_on_disks {
                 remains.uploaded.retain(|_, segment| segment.last <= before);
             }
             if remains.uploaded.len() == count {
@@ -121,8 +120,7 @@ impl Logs<'_> {
             }
             view = remains.view(&next);
         }
-        let stored = remains.uploaded.values().map(|segment| segment.last).max();
-        let last = on_disks.max(stored);
+        let last = remains.last(&next);
         let read = self.disks.iter().filter_map(|disk| disk.last_ts.get(&id));
         let mut left = LogRemains {
             before: before_first(&view),

@@ -315,6 +315,11 @@ async fn lose_metadata(cx: Context) -> Done {
     };
     etcd.mock.wipe();
     cx.sleep(0..5000).await;
+    bootstrap_etcd(&cx, &site).await
+}
+
+/// Bootstraps the empty etcd of a cluster from its bucket and its log-nodes.
+pub(super) async fn bootstrap_etcd(cx: &Context, site: &Site) -> Done {
     let args = [
         "bootstrap",
         "--from",

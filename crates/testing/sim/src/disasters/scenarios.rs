@@ -2,14 +2,19 @@
 
 use std::{cell::Cell, time::Duration};
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
+use futures::future::join_all;
 use holdfast_mock_s3::Faults as BucketFaults;
 use holdfast_proto::milvus::milvus::{
     GetCompactionStateResponse, ListSnapshotsResponse, ManualCompactionResponse,
 };
 use holdfast_sim_os::Disk;
 
-use super::{PATIENCE, bootstrap::rehearse, objects::Objects};
+use super::{
+    PATIENCE,
+    bootstrap::{bootstrap_etcd, rehearse},
+    objects::Objects,
+};
 use crate::{
     Client, Context, Done, Layout, Scenario,
     Shape::{Bucket, Combined, Folder, Separate},
@@ -70,6 +75,11 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     scenario!(a_bootstrap_with_intact_logs_reports_a_lost_import, || {
         let mut layout = Layout::of(&[Combined]);
         layout.settings.set("import.direct_bytes_min", 1);
+        layout
+    }),
+    scenario!(a_bootstrap_takes_no_tail_of_a_replaced_owner, || {
+        let mut layout = Layout::of(&[Combined]);
+        layout.settings.set("channels", 1);
         layout
     }),
     scenario!(a_copy_with_too_few_nodes_for_its_groups_is_loaded, || {
@@ -487,4 +497,42 @@ async fn a_bootstrap_with_intact_logs_reports_a_lost_import(cx: Context) -> Done
         "{done:?}"
     );
     Ok(())
+}
+
+/// The log-node of an isolated owner has more records than the log to which its successor has written.
+async fn a_bootstrap_takes_no_tail_of_a_replaced_owner(cx: Context) -> Done {
+    let site = cx.site(0);
+    let etcd = site.etcd.as_ref().context("the site has no etcd")?;
+    let table = cx.client()?.create_plain_table().await?;
+    cx.client()?.write_keys(&table, &[1]).await?;
+    let owner = cx.pick(site.owners())?;
+    let others = Vec::from_iter(site.nodes.iter().filter(|node| node.name != owner.name));
+    let isolated = Client::new(&cx, &owner);
+    let connected = Client::new(&cx, others[0]);
+    for client in [&isolated, &connected] {
+        client.check_table(&table).await?;
+    }
+    let apart = Box::pin(async {
+        let write = async || connected.write_keys(&table, &[2]).await;
+        cx.retry(PATIENCE, write).await?;
+        // The isolated owner tries to roll, and so puts these into a segment whose end nobody records.
+        let unacknowledged = join_all((10..20).map(async |key| {
+            drop(isolated.write_keys(&table, &[key]).await);
+        }));
+        let kill = async {
+            cx.sleep(6000..6100).await;
+            site.kill();
+        };
+        tokio::join!(unacknowledged, kill);
+        anyhow::Ok(())
+    });
+    let mut unreachable = Vec::from_iter(others.iter().map(|node| node.machine));
+    unreachable.push(etcd.machine);
+    cx.cut(&[owner.machine], &unreachable, apart).await?;
+
+    etcd.mock.wipe();
+    site.start();
+    bootstrap_etcd(&cx, &site).await?;
+    cx.retry(PATIENCE, async || cx.client()?.check_table(&table).await)
+        .await
 }

@@ -46,6 +46,7 @@ const FIRST_TIER: &[&str] = &[
     "scenario::a_standbys_second_bucket_has_the_history_of_branches",
     "scenario::a_second_bucket_that_is_behind_is_scrubbed",
     "scenario::a_change_of_model_goes_on_at_the_next_primary",
+    "scenario::a_bootstrap_takes_no_tail_of_a_replaced_owner",
     "scenario::a_drop_during_a_trim_keeps_its_past",
     "scenario::a_moment_is_read_throughout_a_truncate",
     "scenario::a_moment_has_a_field_in_doubt",
