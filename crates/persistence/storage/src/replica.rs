@@ -71,14 +71,6 @@ impl Store {
         self.put_named(object.path.as_str(), bytes).await
     }
 
-    /// Deletes a manifest that was received, and that no pointer will name.
-    ///
-    /// # Errors
-    /// The store fails.
-    pub async fn discard_manifest(&self, object: &ObjectInfo) -> Result<(), StorageError> {
-        self.delete(&object.path).await
-    }
-
     /// For each collection in `newest`, which lists the primary's newest manifests, deletes all
     /// other manifests and any proof that the collection was dropped.
     ///

@@ -164,11 +164,9 @@ impl Copier {
             .receive_manifest(object, manifest, fetched.bytes.clone())
             .await?;
         let pointer = Keys::from([(keys::manifest(shard), Some(pointer))]);
-        let stored = self.store_keys(pointer, allows).await;
-        if stored.as_ref().is_err_and(|it| it.code == Code::Conflict) {
-            store.discard_manifest(object).await?;
-        }
-        stored
+        // The manifest stays if its pointer is refused: the follower of a later term may have
+        // installed the same one.
+        self.store_keys(pointer, allows).await
     }
 
     /// Commits a transaction, if the topology still allows it.

@@ -60,7 +60,6 @@ fn pointers(value: &'static str) -> Keys {
 async fn a_replaced_coordinator_puts_no_old_pointers_back() {
     let [old, new] = copiers().await;
     assert_eq!(store(&new, pointers("new")).await, Ok(()));
-    // `Conflict` would have the manifests discarded.
     assert_eq!(store(&old, pointers("old")).await, Err(Code::Unavailable));
     let found = new.meta.range(keys::MANIFESTS).await.unwrap().items;
     let found: Keys = found
@@ -153,6 +152,16 @@ async fn a_manifest_that_stays_without_its_pointer_is_no_lost_commit() {
     new.meta.txn(defined).await.map(drop).unwrap();
     let found = Box::pin(rolled_back(new.store(), &*new.meta)).await;
     assert_eq!(found.unwrap(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_follower_of_an_earlier_term_deletes_no_installed_manifest() {
+    let [_, copier] = copiers().await;
+    let (fetched, pointer) = third_manifest().await;
+    assert!(install(&copier, &fetched, pointer.clone()).await);
+    let late = Box::pin(copier.store_manifest(SHARD, &fetched, pointer, &|_, _| false)).await;
+    assert_eq!(late.map_err(|failure| failure.code), Err(Code::Conflict));
+    copier.store().verify(&fetched.object).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
