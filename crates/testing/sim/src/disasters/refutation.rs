@@ -66,6 +66,13 @@ impl Refutation {
         if first.class().is_some() && rng.random_bool(0.7) {
             mishaps.reverse();
         }
+        // A site refuses to start without its markers, and most mishaps of the history restart it.
+        if let Mishap::Loss(copy, class) | Mishap::Damage(copy, class) = mishaps[0]
+            && (copy, class) == (CopyKind::Standby, Class::Markers)
+            && mishaps[1].class().is_none()
+        {
+            mishaps.reverse();
+        }
         Self {
             layout,
             copies,
