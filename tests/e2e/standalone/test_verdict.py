@@ -72,6 +72,20 @@ def test_damage_in_one_backup_counts_for_all_that_share_the_object(operator):
     assert verdict(operator.run)["loss"] == "everything"
 
 
+def test_damage_that_a_scrub_has_found_counts_after_a_restart(operator):
+    call(operator.server, "collections/flush", collectionName="books")
+    largest = max(files_in(operator.server.data_dir / "objects" / "data"), key=lambda it: it.stat().st_size)
+    intact = largest.read_bytes()
+    largest.write_bytes(intact[::-1])
+    with pytest.raises(RuntimeError, match="damage"):
+        operator.run("store", "scrub")
+    operator.server.restart()
+    assert "objects are damaged" in json.dumps(verdict(operator.run))
+    largest.write_bytes(intact)
+    operator.run("store", "scrub")
+    assert "objects are damaged" not in json.dumps(verdict(operator.run))
+
+
 def test_the_newest_tested_backup_does_not_expire(operator):
     add_schedule(operator, "--test-restore-every", "1d")
     wait_until("a test has passed", lambda: verdict(operator.run)["state"] == "safe", 60, 0.5)

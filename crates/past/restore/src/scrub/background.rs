@@ -150,9 +150,13 @@ impl RestoreService {
         let stored = self.parts.manifests.meta().get(keys::SCRUBBED).await?;
         let stored = stored.map(|stored| {
             let payload = envelope::open(keys::SCRUBBED, &stored.value).unwrap_or_default();
-            let ms = u64::from_le_bytes(payload.first_chunk().copied().unwrap_or_default());
-            if ms > now_ms { 0 } else { ms }
+            u64::from_le_bytes(payload.first_chunk().copied().unwrap_or_default())
         });
+        let has_damage = stored == Some(0);
+        self.scrubber
+            .has_inherited_damage
+            .store(has_damage, Relaxed);
+        let stored = stored.map(|ms| if ms > now_ms { 0 } else { ms });
         let snapshot = self.parts.catalog.snapshot();
         let created_ms = snapshot
             .database(DEFAULT_DATABASE)

@@ -192,7 +192,9 @@ impl<'s> Pass<'s> {
             }
             let report = std::mem::take(&mut *self.report.lock());
             if !self.request.only_live && report.unchecked.is_empty() {
-                self.service.scrubber.full_ms.store(began_ms, Relaxed);
+                let scrubber = &self.service.scrubber;
+                scrubber.full_ms.store(began_ms, Relaxed);
+                scrubber.has_inherited_damage.store(false, Relaxed);
                 self.service
                     .note_clean(if self.known.is_empty() { began_ms } else { 0 })
                     .await;
