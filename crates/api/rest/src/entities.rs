@@ -5,6 +5,7 @@
 //! | [`write`]     | insert, upsert, delete                                  |
 //! | [`columns`]   | the rows of a request as columns                        |
 //! | [`search`]    | search and hybrid search                                |
+//! | [`search_data`] | the query vectors or texts of a search                |
 //! | [`ranking`]   | function chains and highlighters of a search            |
 //! | [`aggregation`] | aggregations of searches, and their buckets           |
 //! | [`query`]     | query and get                                           |
@@ -20,6 +21,7 @@ pub(crate) mod query;
 mod ranking;
 mod rows;
 pub(crate) mod search;
+mod search_data;
 mod structs;
 mod templates;
 pub(crate) mod write;

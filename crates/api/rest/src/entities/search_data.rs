@@ -1,0 +1,203 @@
+//! Turns the `data` of a search, which has vectors, lists of vectors or texts, into its gRPC form.
+
+use holdfast_proto::{
+    kv::get,
+    milvus::{
+        common::{PlaceholderGroup, PlaceholderType, PlaceholderValue},
+        schema::{CollectionSchema, FieldSchema, FunctionType},
+    },
+};
+use holdfast_types::{VectorType, schema::struct_field_name, shadow::DEFAULT_ANNS_FIELD};
+use prost::Message;
+
+use crate::{json, memory::Memory, refusal::Refusal, scalar, vector};
+
+/// The overhead of a query vector beyond its bytes.
+const ENTRY_BYTES: usize = 64;
+/// A query vector is in memory twice: by itself, and in the request that has all of them.
+const COPIES: usize = 2;
+
+/// Returns the kind of query that the named vector field accepts. An empty name selects the only
+/// vector field.
+pub(super) fn queries_of(schema: &CollectionSchema, name: &str) -> Result<Queries, Refusal> {
+    let plain = schema.fields.iter();
+    let plain = plain.filter(|field| VectorType::from_wire(field.data_type).is_some());
+    let plain = plain.map(|field| (field.name.clone(), Queries::of(schema, field)));
+    let in_structs = schema.struct_array_fields.iter().flat_map(|parent| {
+        parent.fields.iter().filter_map(|field| {
+            let vector = VectorType::from_wire(field.element_type)?;
+            let dim = get(&field.type_params, "dim").and_then(|dim| dim.parse().ok());
+            let queries = Queries::VectorsOrLists(vector, vector.bytes(dim?)?);
+            Some((struct_field_name(&parent.name, &field.name), queries))
+        })
+    });
+    let mut vectors = plain.chain(in_structs);
+    if !name.is_empty() {
+        let found = vectors.find_map(|(own, queries)| (own == name).then_some(queries));
+        return found.ok_or_else(|| {
+            Refusal::invalid(format!(
+                "annsField: cannot find a vector field named: {name}"
+            ))
+        });
+    }
+    let is_default =
+        |field: &&FieldSchema| get(&field.type_params, DEFAULT_ANNS_FIELD) == Some("true");
+    let default = schema
+        .fields
+        .iter()
+        .find(is_default)
+        .map(|it| it.name.clone());
+    let default = default.or_else(|| {
+        schema.struct_array_fields.iter().find_map(|parent| {
+            let field = parent.fields.iter().find(is_default)?;
+            Some(struct_field_name(&parent.name, &field.name))
+        })
+    });
+    match (vectors.next(), vectors.next(), default) {
+        (Some((_, only)), None, _) => Ok(only),
+        (_, _, Some(default)) => queries_of(schema, &default),
+        _ => Err(Refusal::missing(
+            "annsField: the collection has several vector fields, and one",
+        )),
+    }
+}
+
+/// The kind of query that a field accepts.
+#[derive(Clone, Copy)]
+pub(super) enum Queries {
+    Texts,
+    Vectors(VectorType),
+    /// Vectors of this type, or texts that a model turns into them.
+    VectorsOrTexts(VectorType),
+    /// Vectors of this type and this many bytes, or lists of them.
+    VectorsOrLists(VectorType, usize),
+}
+
+impl Queries {
+    fn of(schema: &CollectionSchema, field: &FieldSchema) -> Self {
+        let mut functions = schema.functions.iter();
+        let function = functions.find(|f| f.output_field_names.contains(&field.name));
+        match (
+            function.map(|f| f.r#type()),
+            VectorType::from_wire(field.data_type),
+        ) {
+            (Some(FunctionType::Bm25 | FunctionType::MinHash), _) | (_, None) => Self::Texts,
+            (Some(FunctionType::TextEmbedding), Some(vector)) => Self::VectorsOrTexts(vector),
+            (_, Some(vector)) => Self::Vectors(vector),
+        }
+    }
+
+    /// The type of the vectors in a list of queries. `None` if it has texts.
+    fn vector_type(self, data: &str) -> Option<VectorType> {
+        let first = data.trim_start().strip_prefix('[').unwrap_or("");
+        match self {
+            Self::Texts => None,
+            Self::VectorsOrTexts(_) if first.trim_start().starts_with('"') => None,
+            Self::Vectors(vector)
+            | Self::VectorsOrTexts(vector)
+            | Self::VectorsOrLists(vector, _) => Some(vector),
+        }
+    }
+
+    /// The type and the size of the vectors, if each query is a list of them.
+    fn of_lists(self, data: &str) -> Option<(VectorType, usize)> {
+        let Self::VectorsOrLists(vector, bytes) = self else {
+            return None;
+        };
+        let query = data.trim_start().strip_prefix('[')?.trim_start();
+        let first = query.strip_prefix('[')?.trim_start();
+        first.starts_with(['[', '"']).then_some((vector, bytes))
+    }
+}
+
+/// The query vectors of each search in a hybrid search.
+pub(super) fn part_vectors(
+    types: &[Queries],
+    text: &str,
+    memory: &Memory,
+) -> Result<Vec<bytes::Bytes>, Refusal> {
+    let mut used = text.len();
+    let mut vectors = Vec::with_capacity(types.len());
+    let searches = json::member(text, "search")?.unwrap_or("[]");
+    json::each_item(searches, |i, search| {
+        let data = json::member(search, "data")?.unwrap_or("[]");
+        let group = placeholders(types[i], data, memory, &mut used);
+        vectors.push(group.map_err(|refusal| refusal.within(format_args!("search[{i}]")))?);
+        Ok(())
+    })?;
+    Ok(vectors)
+}
+
+/// Query vectors in gRPC form. Adds their size to `used`, as far as the memory of the request
+/// allows.
+pub(super) fn placeholders(
+    queries: Queries,
+    data: &str,
+    memory: &Memory,
+    used: &mut usize,
+) -> Result<bytes::Bytes, Refusal> {
+    let vector_type = queries.vector_type(data);
+    let of_lists = queries.of_lists(data);
+    let kind = match vector_type {
+        Some(VectorType::Float) if of_lists.is_some() => PlaceholderType::EmbListFloatVector,
+        Some(VectorType::Binary) if of_lists.is_some() => PlaceholderType::EmbListBinaryVector,
+        Some(VectorType::Float16) if of_lists.is_some() => PlaceholderType::EmbListFloat16Vector,
+        Some(VectorType::BFloat16) if of_lists.is_some() => PlaceholderType::EmbListBFloat16Vector,
+        Some(VectorType::Int8) if of_lists.is_some() => PlaceholderType::EmbListInt8Vector,
+        Some(VectorType::Float) => PlaceholderType::FloatVector,
+        Some(VectorType::Binary) => PlaceholderType::BinaryVector,
+        Some(VectorType::Float16) => PlaceholderType::Float16Vector,
+        Some(VectorType::BFloat16) => PlaceholderType::BFloat16Vector,
+        Some(VectorType::Sparse) => PlaceholderType::SparseFloatVector,
+        Some(VectorType::Int8) => PlaceholderType::Int8Vector,
+        None => PlaceholderType::VarChar,
+    };
+    let mut values = Vec::new();
+    json::each_item(data, |i, query| {
+        let value = match (vector_type, of_lists) {
+            (_, Some((vector_type, bytes))) => {
+                let cover = |list: usize| memory.cover(*used + COPIES * list);
+                let list = list_of_vectors(vector_type, bytes, query, cover);
+                Ok(list.map_err(|refusal| refusal.within(format_args!("data[{i}]")))?)
+            }
+            (None, _) => scalar::string(query).map(String::into_bytes),
+            (Some(vector_type), _) => vector::encode(vector_type, query),
+        };
+        let value = value.map_err(|problem| Refusal::invalid(format!("data[{i}]: {problem}")))?;
+        *used += COPIES * (ENTRY_BYTES + value.len());
+        memory.cover(*used)?;
+        values.push(value.into());
+        Ok(())
+    })?;
+    let group = PlaceholderGroup {
+        placeholders: vec![PlaceholderValue {
+            tag: "$0".to_owned(),
+            r#type: kind.into(),
+            values,
+            element_level: false,
+        }],
+    };
+    Ok(group.encode_to_vec().into())
+}
+
+/// The vectors of a list, each of this many bytes, one after the other. `cover` is told how many bytes
+/// there are so far.
+fn list_of_vectors(
+    vector_type: VectorType,
+    bytes: usize,
+    list: &str,
+    cover: impl Fn(usize) -> Result<(), Refusal>,
+) -> Result<Vec<u8>, Refusal> {
+    let mut all = Vec::new();
+    json::each_item(list, |i, item| {
+        let one = vector::encode(vector_type, item).and_then(|one| match one.len() {
+            len if len == bytes => Ok(one),
+            len => Err(format!(
+                "dim mismatch: it has {len} bytes, and those of the field have {bytes}"
+            )),
+        });
+        all.extend(one.map_err(|problem| Refusal::invalid(format!("vector {i}: {problem}")))?);
+        cover(all.len())
+    })?;
+    Ok(all)
+}
