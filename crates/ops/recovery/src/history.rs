@@ -14,7 +14,7 @@ use holdfast_meta_etcd::{
 };
 use holdfast_storage::{
     Mirror, Store,
-    manifests::{LoadError, found},
+    manifests::{LoadError, pointers},
     mirror::history::{History, LastPut},
 };
 use holdfast_types::{Code, Coded};
@@ -60,7 +60,7 @@ pub(crate) async fn compare(
     if !pointers {
         return Ok(Verdict::Current);
     }
-    match found::rolled_back(store, etcd).await {
+    match pointers::rolled_back(store, etcd).await {
         Ok(Some(shard)) => Ok(Verdict::Outdated(format!("manifests of shard {shard}"))),
         Ok(None) => Ok(Verdict::Current),
         // A reader of that pointer refuses its collection, and serves the others.

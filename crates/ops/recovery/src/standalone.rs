@@ -11,7 +11,7 @@ use holdfast_runtime::{Clock, Shutdown, SystemClock};
 use holdfast_settings::Config;
 use holdfast_storage::{
     Mirror, MirroredStore, Store,
-    manifests::found,
+    manifests::pointers,
     mirror::{
         MirrorError, Position,
         bootstrap::{self, Covered, LogRemains, Recovered},
@@ -88,7 +88,7 @@ pub async fn open(
         // An old copy has a lower revision, because nothing raises it before this comparison. The
         // remaining case is a crash between a change and its object.
         History::Unknown(_) | History::Contains => {
-            let went_back = found::catch_up(store, &meta).await?;
+            let went_back = pointers::catch_up(store, &meta).await?;
             went_back.then(|| "manifests are newer than the metadata say".to_owned())
         }
     };

@@ -24,9 +24,10 @@ mod announced;
 mod branch;
 mod bulk;
 mod error;
-pub mod found;
+pub(crate) mod found;
 mod moves;
 mod next;
+pub mod pointers;
 mod recent;
 mod watch;
 

@@ -24,7 +24,7 @@ use holdfast_runtime::{Clock, SystemClock};
 use holdfast_settings::Config;
 use holdfast_storage::{
     Mirror, Store,
-    manifests::found,
+    manifests::pointers,
     mirror::{
         Mirrored,
         bootstrap::{Recovered, write},
@@ -191,7 +191,7 @@ async fn refuse_intact(
         !is_ours
             || is_marked
             || history::compare(etcd, store, true).await? != Verdict::Current
-            || assume_dead && found::any_lacks_objects(store, etcd).await?,
+            || assume_dead && pointers::any_lacks_objects(store, etcd).await?,
         "etcd has the catalog and the manifests that the object store has: there is nothing to bootstrap. Log-nodes compare it \
          with their disks when they start; if one refuses it then, run this again"
     );

@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use super::*;
 use crate::{
     CacheOptions, CommitError, Manifests, NextManifest,
-    manifests::found,
+    manifests::pointers,
     testing::{Fault, FaultyStore},
 };
 
@@ -375,7 +375,7 @@ impl Process {
 async fn is_outdated(bucket: &Bucket, meta: &dyn MetaStore) -> bool {
     match bucket.mirror().compare_history(meta).await.unwrap() {
         history::History::Lacks { .. } => true,
-        _ => found::catch_up(&bucket.store, meta).await.unwrap(),
+        _ => pointers::catch_up(&bucket.store, meta).await.unwrap(),
     }
 }
 

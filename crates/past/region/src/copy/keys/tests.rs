@@ -9,7 +9,7 @@ use holdfast_meta::{
     topology::Site,
 };
 use holdfast_sites::{Link, Options};
-use holdfast_storage::{Manifests, NextManifest, Store, manifests::found::rolled_back};
+use holdfast_storage::{Manifests, NextManifest, Store, manifests::pointers::rolled_back};
 use object_store::memory::InMemory;
 
 use super::*;
