@@ -80,6 +80,23 @@ async fn read_all(store: &LogStore, named: &ManifestRef) -> Result<Vec<Entry>, L
 }
 
 #[tokio::test]
+async fn a_listing_tells_the_segments_of_a_bootstrap_from_those_of_a_disk() {
+    for (attempt, is_rebuilt) in [(attempt(0), false), (Attempt::REBUILT, true)] {
+        let dir = tempfile::tempdir().unwrap();
+        let options = Options {
+            dir: dir.path().to_owned(),
+            ..options()
+        };
+        let store = LogStore::open(&options, CLUSTER).unwrap().unwrap();
+        let mut upload = store.upload(LOG, SEGMENT, &descriptor(), LAST, attempt);
+        upload.push(entries(30..=129)).await.unwrap();
+        let manifest = upload.finish().await.unwrap();
+        let found = &store.find_segments().await.unwrap()[&LOG][&SEGMENT];
+        assert_eq!((&found.manifest, found.is_rebuilt), (&manifest, is_rebuilt));
+    }
+}
+
+#[tokio::test]
 async fn what_was_stored_is_read_back() {
     let dir = tempfile::tempdir().unwrap();
     let options = Options {

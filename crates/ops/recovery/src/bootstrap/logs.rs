@@ -102,24 +102,10 @@ impl Logs<'_> {
             let uploaded = &mut remains.uploaded;
             uploaded.retain(|number, _| contents.contains_key(number));
         }
-        let mut view = remains.view(&next);
-        // A copy of a bucket may lack a segment. What follows it would be applied to a state that
-        // never existed, so the log ends there, unless nothing before it is needed.
-        loop {
-            let before = before_first(&view);
-            let count = remains.uploaded.len();
-            let is_cut_off = remains.uploaded.iter().any(|(number, segment)| {
-                let read = contents.get(number);
-                segment.last <= before && read.is_some_and(|read| read.first_needed.is_some())
-            });
-            if is_cut_off && !is_on_disks {
-                remains.uploaded.retain(|_, segment| segment.last <= before);
-            }
-            if remains.uploaded.len() == count {
-                break;
-            }
-            view = remains.view(&next);
+        if !is_on_disks {
+            end_at_first_gap(&mut remains, &contents, &next);
         }
+        let mut view = remains.view(&next);
         let last = remains.last(&next);
         let read = self.disks.iter().filter_map(|disk| disk.last_ts.get(&id));
         let mut left = LogRemains {
@@ -188,5 +174,28 @@ impl Logs<'_> {
             quorum: 1,
             zones: 1,
         })
+    }
+}
+
+/// Forgets the uploads that follow a missing segment, unless nothing before the gap is needed. A copy of
+/// a bucket may lack a segment, and what follows it would be applied to a state that never existed.
+fn end_at_first_gap(
+    remains: &mut Remains<'_>,
+    contents: &BTreeMap<LogSegment, LogContents>,
+    next: &Continuation,
+) {
+    loop {
+        let before = before_first(&remains.view(next));
+        let is_cut_off = remains.uploaded.iter().any(|(number, segment)| {
+            let read = contents.get(number);
+            segment.last <= before && read.is_some_and(|read| read.first_needed.is_some())
+        });
+        let count = remains.uploaded.len();
+        if is_cut_off {
+            remains.uploaded.retain(|_, segment| segment.last <= before);
+        }
+        if remains.uploaded.len() == count {
+            return;
+        }
     }
 }
