@@ -96,13 +96,14 @@ fn cluster_id(cluster: &str) -> &str {
 /// # Errors
 /// The object is damaged or names another cluster, or the store is unreachable.
 pub(super) async fn check_owner(second: &Store, cluster: &str) -> Result<(), Failure> {
-    let id = cluster_id(cluster);
-    match second.get_named(OWNER).await {
-        Ok(owner) if owner != id.as_bytes() => Err(Failure::invalid(format!(
-            "its object `{OWNER}` does not name this cluster, so no server would start on it after a bootstrap: \
-             unless another cluster uses the bucket, delete that object"
-        ))),
-        Ok(_) | Err(StorageError::NotFound { .. }) => Ok(()),
+    match second.is_owned_by(cluster_id(cluster)).await {
+        Ok(_) => Ok(()),
+        Err(StorageError::WrongCluster { .. } | StorageError::Damaged { .. }) => {
+            Err(Failure::invalid(format!(
+                "its object `{OWNER}` does not name this cluster, so no server would start on it after a bootstrap: \
+                 unless another cluster uses the bucket, delete that object"
+            )))
+        }
         Err(error) => Err(error.into()),
     }
 }

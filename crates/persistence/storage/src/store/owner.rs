@@ -55,31 +55,9 @@ impl Store {
     /// [`StorageError::WrongCluster`], or the store is unreachable.
     pub async fn claim(&self, cluster: &str) -> Result<(), StorageError> {
         let place = Location::from(OWNER);
-        let failed = |operation| move |e| StorageError::of_store(operation, &OWNER, e);
         let name = Bytes::from(cluster.to_owned().into_bytes());
         debug_assert!(name.len() <= NAME_BYTES_MAX, "{cluster:?} is too long");
-        loop {
-            match self.objects.get(&place).await {
-                Ok(found) if found.meta.size > NAME_BYTES_MAX as u64 => {
-                    let problem = format!(
-                        "it has {} bytes, too many for the name of a cluster",
-                        found.meta.size
-                    );
-                    return Err(StorageError::damaged(&OWNER, problem));
-                }
-                Ok(found) => {
-                    let owner = found.bytes().await.map_err(failed("get"))?;
-                    if owner == name {
-                        return Ok(());
-                    }
-                    return Err(StorageError::WrongCluster {
-                        owner: String::from_utf8_lossy(&owner).into_owned(),
-                        cluster: cluster.to_owned(),
-                    });
-                }
-                Err(Error::NotFound { .. }) => {}
-                Err(e) => return Err(failed("get")(e)),
-            }
+        while !self.is_owned_by(cluster).await? {
             let put = |mode| {
                 let payload = PutPayload::from(name.clone());
                 self.objects
@@ -92,8 +70,34 @@ impl Store {
             match done {
                 // Read it again: the stored name decides, whichever cluster wrote it.
                 Ok(_) | Err(Error::AlreadyExists { .. }) => {}
-                Err(e) => return Err(failed("put")(e)),
+                Err(e) => return Err(StorageError::of_store("put", &OWNER, e)),
             }
         }
+        Ok(())
+    }
+
+    /// Whether the store has an owner, which must be this cluster. Writes nothing.
+    ///
+    /// # Errors
+    /// [`StorageError::WrongCluster`], the object is damaged, or the store is unreachable.
+    pub(crate) async fn is_owned_by(&self, cluster: &str) -> Result<bool, StorageError> {
+        let failed = |error| StorageError::of_store("get", &OWNER, error);
+        let found = match self.objects.get(&Location::from(OWNER)).await {
+            Err(Error::NotFound { .. }) => return Ok(false),
+            read => read.map_err(failed)?,
+        };
+        let size = found.meta.size;
+        if size > NAME_BYTES_MAX as u64 {
+            let problem = format!("it has {size} bytes, too many for the name of a cluster");
+            return Err(StorageError::damaged(&OWNER, problem));
+        }
+        let owner = found.bytes().await.map_err(failed)?;
+        if owner != cluster.as_bytes() {
+            return Err(StorageError::WrongCluster {
+                owner: String::from_utf8_lossy(&owner).into_owned(),
+                cluster: cluster.to_owned(),
+            });
+        }
+        Ok(true)
     }
 }
