@@ -81,6 +81,7 @@ def test_damage_that_a_scrub_has_found_counts_after_a_restart(operator):
         operator.run("store", "scrub")
     operator.server.restart()
     assert "objects are damaged" in json.dumps(verdict(operator.run))
+    assert operator.server.metric("holdfast_scrub_damaged_objects") == 1
     largest.write_bytes(intact)
     operator.run("store", "scrub")
     assert "objects are damaged" not in json.dumps(verdict(operator.run))

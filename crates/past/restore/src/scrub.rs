@@ -41,10 +41,7 @@ mod sources;
 use std::{
     collections::HashMap,
     ops::RangeInclusive,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
+    sync::{Arc, atomic::AtomicU64},
     time::Duration,
 };
 
@@ -118,22 +115,10 @@ pub(crate) struct Scrubber {
     clean_ms: AtomicU64,
     /// When the last full pass that could check everything began.
     full_ms: AtomicU64,
-    /// Whether an earlier coordinator knew of damage, and no full pass has finished since. Only that
-    /// fact is stored, and not the findings.
-    has_inherited_damage: AtomicBool,
     /// The monotonic time at which the last quick pass began that could list all collections.
     listed: Mutex<Option<Duration>>,
     /// Held while the files are listed for a plan, so that waiting callers share the next listing.
     listing: tokio::sync::Mutex<()>,
-}
-
-impl Scrubber {
-    /// Describes the damage that an earlier coordinator has left, so that no restart makes a verdict safe.
-    fn inherited_damage(&self) -> Option<String> {
-        let problem = "a scrub found damage before the coordinator's last start";
-        let has_damage = self.has_inherited_damage.load(Ordering::Relaxed);
-        has_damage.then(|| problem.to_owned())
-    }
 }
 
 /// Maps the error for a damaged or missing object to `None`. Another part of the pass reports it.

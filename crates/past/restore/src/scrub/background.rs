@@ -13,7 +13,7 @@ use holdfast_types::Failure;
 use metrics::{counter, gauge};
 use tokio::time::sleep;
 
-use super::{Pass, ScrubComponents, ScrubOptions, checkpoint::Checkpoint};
+use super::{Findings, Pass, ScrubComponents, ScrubOptions, checkpoint::Checkpoint};
 use crate::RestoreService;
 
 /// Interval between checks of whether a full pass is due, and the delay before the first one after
@@ -35,25 +35,25 @@ impl RestoreService {
         let service = Arc::clone(self);
         let stop = term.token();
         // Only the active coordinator reports damage.
-        let reset = move || {
-            findings.retain(|_| false);
+        let reset = |findings: &Findings| {
+            findings.clear();
             gauge!("holdfast_scrub_overdue_seconds").set(0);
         };
-        reset();
+        reset(&findings);
         counter!("holdfast_scrub_repaired_objects_total").increment(0);
         drop(term.spawn(async move {
-            stop.run_until_cancelled(Box::pin(service.keep_scrubbing(&options)))
+            stop.run_until_cancelled(Box::pin(service.keep_scrubbing(&options, &findings)))
                 .await;
             // With both intervals at zero there are no passes, but `store scrub` still needs the components.
             stop.cancelled().await;
-            reset();
+            reset(&findings);
             *service.scrubber.parts.lock() = None;
         }));
     }
 
-    async fn keep_scrubbing(&self, options: &ScrubOptions) {
+    async fn keep_scrubbing(&self, options: &ScrubOptions, findings: &Findings) {
         let (is_due, unfinished) = loop {
-            match tokio::try_join!(self.read_last_scrub(), self.read_checkpoint()) {
+            match tokio::try_join!(self.read_last_scrub(findings), self.read_checkpoint()) {
                 Ok(found) => break found,
                 Err(error) => {
                     tracing::warn!(%error, "the time of the last scrub can't be read; trying again");
@@ -145,17 +145,14 @@ impl RestoreService {
 
     /// Returns whether a full pass is due whatever the time: damage was left, or the store is a folder,
     /// which costs nothing to read and may have been through a crash.
-    async fn read_last_scrub(&self) -> Result<bool, Failure> {
+    async fn read_last_scrub(&self, findings: &Findings) -> Result<bool, Failure> {
         let now_ms = self.parts.clock.unix_ms();
         let stored = self.parts.manifests.meta().get(keys::SCRUBBED).await?;
         let stored = stored.map(|stored| {
             let payload = envelope::open(keys::SCRUBBED, &stored.value).unwrap_or_default();
             u64::from_le_bytes(payload.first_chunk().copied().unwrap_or_default())
         });
-        let has_damage = stored == Some(0);
-        self.scrubber
-            .has_inherited_damage
-            .store(has_damage, Relaxed);
+        findings.set_inherited(stored == Some(0));
         let stored = stored.map(|ms| if ms > now_ms { 0 } else { ms });
         let snapshot = self.parts.catalog.snapshot();
         let created_ms = snapshot

@@ -54,12 +54,10 @@ impl RestoreService {
             Box::pin(self.inspect_backups(&live, request.is_fresh)),
             Box::pin(self.inspect_second_bucket(&parts.second_bucket, &live, request.is_fresh))
         );
-        let (_, mut damage) = parts.findings.summary(1);
-        damage.extend(self.scrubber.inherited_damage());
         Ok(CopiesReport {
             backups: backups?,
             has_users: live.has_users(),
-            damage,
+            damage: parts.findings.summary(1).1,
             unscrubbed_ms: self.parts.clock.unix_ms().saturating_sub(scrubbed_ms),
             ..second
         })

@@ -47,10 +47,6 @@ impl RestoreService {
         let mut seen = BTreeSet::new();
         let mut findings = parts.findings.in_store();
         findings.append(&mut for_start);
-        findings.extend(scrubber.inherited_damage().map(|problem| ScrubFinding {
-            problem,
-            ..ScrubFinding::default()
-        }));
         findings.retain(|it| seen.insert(it.collections.clone()));
         let listed = *scrubber.listed.lock();
         let listed_ago = listed.map(|began| clock.monotonic().saturating_sub(began));

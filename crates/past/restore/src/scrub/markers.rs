@@ -24,7 +24,7 @@ impl Pass<'_> {
         };
         if !target.store.has_marker(object).await? {
             // An empty mount point lacks the marker too, and must not get one.
-            let is_intact = self.known.in_store().iter().all(|it| it.object == *object);
+            let is_intact = !self.known.has_other_than(object);
             let repairs = self.request.repairs && !self.request.only_live && is_intact;
             if repairs {
                 target.store.put_marker(object).await?;

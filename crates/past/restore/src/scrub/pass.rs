@@ -192,11 +192,10 @@ impl<'s> Pass<'s> {
             }
             let report = std::mem::take(&mut *self.report.lock());
             if !self.request.only_live && report.unchecked.is_empty() {
-                let scrubber = &self.service.scrubber;
-                scrubber.full_ms.store(began_ms, Relaxed);
-                scrubber.has_inherited_damage.store(false, Relaxed);
+                self.service.scrubber.full_ms.store(began_ms, Relaxed);
+                self.known.set_inherited(false);
                 self.service
-                    .note_clean(if self.known.is_empty() { began_ms } else { 0 })
+                    .note_clean(if self.known.has_any() { 0 } else { began_ms })
                     .await;
                 tracing::info!(
                     objects = report.objects,
@@ -239,7 +238,7 @@ impl<'s> Pass<'s> {
                     let read = Box::pin(self.scrub_archive(target, channel, &mut imported)).await;
                     done.push(("archive", read.inspect_err(stop_checkpoints)));
                 }
-            } else if !collections.is_empty() || !self.known.is_empty() {
+            } else if !collections.is_empty() || self.known.has_any() {
                 // Known damage that this pass does not find again is forgotten, and may be in
                 // imported files that no manifest names yet.
                 done.push((
@@ -302,7 +301,7 @@ impl<'s> Pass<'s> {
             found.in_second_bucket = true;
             found.problem.insert_str(0, "in the second bucket: ");
         }
-        if found.repair.is_none() && self.known.is_empty() {
+        if found.repair.is_none() && !self.known.has_any() {
             // Record the damage, so that the next coordinator scrubs again at once.
             self.service.note_clean(0).await;
         }
