@@ -20,6 +20,7 @@ from refuting_copies import (
     operate,
     records,
     replace,
+    safe_verdict,
     swap,
     wait_until_whole,
     write,
@@ -157,6 +158,14 @@ def test_a_clone_of_the_server_writes_to_the_same_second_bucket(site, start_serv
         write(site.server, [key], "original")
     write(clone, range(20, 25), "clone")
     flush(clone)
+
+    def has_copied_or_is_refused() -> bool:
+        found = safe_verdict(clone, REFUSED)
+        return found is None or found["recovery"]["loss_records"] == 0
+
+    # No verdict can know what the clone will write after it.
+    wait_until("the clone has copied its records, or is refused", has_copied_or_is_refused, TIMEOUT)
+    clone.kill9()
     site.lose(cause=REFUSED)
 
 

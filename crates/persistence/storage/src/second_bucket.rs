@@ -180,8 +180,9 @@ struct Session<'s> {
     mirror_timeline: u64,
     /// See [`Writer::id`].
     writer: u64,
-    /// Held while a label is made.
-    labelling: Mutex<()>,
+    /// Held while a label is made. Has the names of the catalog's objects that have been checked for
+    /// the labels of another server.
+    labelling: Mutex<BTreeSet<String>>,
     /// Stays locked until a change has reached the second bucket, so that no task sees a state that
     /// is ahead of the bucket.
     state: Mutex<State>,
@@ -232,6 +233,8 @@ impl SecondBucket {
         let mirror = Mirror::new(Arc::clone(&second));
         let manifests = Manifests::new(Arc::clone(&self.meta), Arc::clone(&second));
         let history = History::new(Arc::new(manifests));
+        // Listed before the catalog is read, so that each object is seen by the comparison or by a label.
+        let compared = mirror.list_changes().await?;
         let (label, mut files) = tokio::try_join!(label::read(&second), Files::find(&second))?;
         // A damaged catalog is reported after the comparison, or the scrub would repair one of another history.
         let (before, damage) = match mirror.read().await {
@@ -268,7 +271,7 @@ impl SecondBucket {
             timeline,
             mirror_timeline,
             writer: writer.id,
-            labelling: Mutex::default(),
+            labelling: Mutex::new(compared),
             state: Mutex::new(state),
             records: parking_lot::Mutex::default(),
             copied_keys: parking_lot::Mutex::default(),

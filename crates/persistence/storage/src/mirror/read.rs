@@ -1,7 +1,8 @@
 //! Reassembles the keys: the newest complete copy, and the changes after it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::{
@@ -161,6 +162,35 @@ impl Mirror {
         // The copy has everything up to its revision: including deletes.
         let changes = objects.into_iter().flat_map(|object| object.keys);
         Ok(changes.filter(|change| change.revision > copied).collect())
+    }
+
+    /// Returns the names of all objects with changes, for [`Self::values_since`].
+    pub(crate) async fn list_changes(&self) -> Result<BTreeSet<String>, StorageError> {
+        let mut names = self.names().await?;
+        names.retain(|name| matches!(name.kind, Kind::Changes(_)));
+        Ok(names.iter().map(Name::to_string).collect())
+    }
+
+    /// Returns each value that `key` is given by an object that is in the listing `now`, and not in
+    /// `earlier`. A damaged or deleted object gives none.
+    pub(crate) async fn values_since(
+        &self,
+        key: &str,
+        earlier: &BTreeSet<String>,
+        now: &BTreeSet<String>,
+    ) -> Result<Vec<Bytes>, StorageError> {
+        let new = Vec::from_iter(now.difference(earlier).filter_map(|it| Name::parse(it)));
+        let reads: Vec<_> = new.iter().map(|name| self.load(name, None)).collect();
+        let mut objects = stream::iter(reads).buffered(READS);
+        let mut values = Vec::new();
+        while let Some(object) = objects.next().await {
+            let changes = match object {
+                Err(StorageError::Damaged { .. } | StorageError::NotFound { .. }) => continue,
+                object => object?.keys.into_iter(),
+            };
+            values.extend(changes.filter(|it| it.key == key).filter_map(|it| it.value));
+        }
+        Ok(values)
     }
 
     /// Reads an object. One that was written by another server than `server` counts as damaged.

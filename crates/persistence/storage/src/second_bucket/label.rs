@@ -3,7 +3,7 @@
 //! A label is there twice. The one in the catalog reaches a server that is bootstrapped from the
 //! bucket. The one in an object of its own outlasts a loss or a repair of the catalog.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use holdfast_meta::{MetaError, keys};
@@ -57,7 +57,7 @@ pub(super) fn of_bucket(
 impl Session<'_> {
     /// Makes the next label. It covers all that the server had before the call.
     pub(super) async fn label(&self) -> Result<(), Failure> {
-        let _one_at_a_time = self.labelling.lock().await;
+        let mut checked = self.labelling.lock().await;
         let left = self.parts.progress.label();
         let before = read(&self.second).await?;
         let labelling = lineage::update(&*self.parts.meta, |known| {
@@ -74,9 +74,40 @@ impl Session<'_> {
         self.mirror
             .write_changes(self.mirror_timeline, self.timeline.server, vec![change])
             .await?;
+        *checked = self.check_no_rival(&checked).await?;
         let bytes = envelope::seal(MAGIC, VERSION, &label.encode_to_vec());
         self.second.put_named(OBJECT, bytes).await?;
         self.parts.progress.set_label(Some(label));
         Ok(())
+    }
+
+    /// Refuses the bucket if its catalog has got another server's label since the listing `checked`.
+    /// Returns the new listing.
+    ///
+    /// A server and its clone may both read the label object before either replaces it, and would
+    /// then mix their data. But each puts its label into the catalog under a unique name before it
+    /// lists the catalog here, so at least one of them sees the other.
+    async fn check_no_rival(
+        &self,
+        checked: &BTreeSet<String>,
+    ) -> Result<BTreeSet<String>, Failure> {
+        let listed = self.mirror.list_changes().await?;
+        let reading = self.mirror.values_since(keys::LINEAGE, checked, &listed);
+        let values = reading.await?;
+        // Read last, so that it has the labels of an overlapping copier of this cluster.
+        let known = lineage::read(&*self.parts.meta).await?;
+        for value in &values {
+            let label = lineage::decode::<Lineage>(keys::LINEAGE, Some(value))?
+                .labels
+                .pop();
+            if label.is_some_and(|it| !lineage::knows(&known, it)) {
+                let reason = "another server has written to it at the same time as this one";
+                let refusal = self.parts.refuse(reason.to_owned()).await;
+                // Ends the session, whose other tasks may need no further label.
+                self.parts.progress.report_loss();
+                return Err(refusal);
+            }
+        }
+        Ok(listed)
     }
 }

@@ -180,6 +180,30 @@ async fn an_abandoned_copy_with_a_known_label_is_refused_when_it_replaces_the_bu
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_clone_that_is_in_the_middle_of_its_label_keeps_the_server_from_copying() {
+    let (world, books) = World::with_one_record().await;
+    // The clone's label is in the catalog, and not yet in the label object.
+    let mut of_clone = lineage::read(&*world.parts.meta).await.unwrap();
+    lineage::add_label(&mut of_clone, 77, None);
+    let change = crate::mirror::KeyChange {
+        key: keys::LINEAGE.to_owned(),
+        revision: world.parts.meta.range("").await.unwrap().revision + 1,
+        value: Some(holdfast_meta::envelope::seal(
+            keys::LINEAGE,
+            &of_clone.encode_to_vec(),
+        )),
+    };
+    let mirror = Mirror::new(world.second());
+    mirror.write_changes(0, None, vec![change]).await.unwrap();
+
+    world.flush(books).await;
+    sleep(A_WHILE).await;
+    world.check_problem("at the same time");
+    world.check_problem(RENEW_COMMAND);
+    assert_eq!(objects(&world.server.second, "man").await, []);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_snapshot_that_has_lost_nothing_continues_the_bucket() {
     let (mut world, _) = World::with_one_record().await;
     let snapshot = world.snapshot().await;
