@@ -528,17 +528,28 @@ impl Client {
 /// nothing. If a connection broke, the outcome is unknown. If it was never opened, nothing was
 /// sent.
 fn from_grpc_status(address: &str, status: &Status) -> ClientError {
-    let text = format!("{address}: {:?}: {}", status.code(), status.message());
+    let mut text = format!("{address}: {:?}: {}", status.code(), status.message());
     let mut causes = std::iter::successors(status.source(), |cause| (*cause).source());
+    if let Some(root) = causes.clone().last() {
+        text = format!("{text}: {root}");
+    }
     let by_the_server = status.source().is_none();
     // `hyper` cancels requests that still waited for a connection that closes.
     let waited = |cause: &(dyn Error + 'static)| {
         let cause = cause.downcast_ref::<hyper::Error>();
         cause.is_some_and(hyper::Error::is_canceled)
     };
-    let never_sent = causes.any(|cause| cause.is::<tonic::ConnectError>() || waited(cause));
+    // A server that stops names in its GOAWAY the last request that it processes, and `h2` fails only
+    // the later ones with it. The gRPC libraries of the SDKs repeat those by themselves; tonic does not.
+    let was_turned_away = |cause: &(dyn Error + 'static)| {
+        cause.downcast_ref::<h2::Error>().is_some_and(|it| {
+            it.is_go_away() && it.is_remote() && it.reason() == Some(h2::Reason::NO_ERROR)
+        })
+    };
+    let is_unprocessed = causes
+        .any(|cause| cause.is::<tonic::ConnectError>() || waited(cause) || was_turned_away(cause));
     match status.code() {
-        _ if never_sent => ClientError::Refused(text),
+        _ if is_unprocessed => ClientError::Refused(text),
         tonic::Code::Unavailable if by_the_server => ClientError::Refused(text),
         tonic::Code::InvalidArgument | tonic::Code::Unimplemented => ClientError::Invalid(text),
         _ => ClientError::Unknown(text),
@@ -569,7 +580,41 @@ pub fn among(field: &str, values: &[i64]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
     use super::*;
+
+    /// The failure of a call whose server reads the request, sends a GOAWAY that names `last_stream`,
+    /// and closes the connection without an answer.
+    async fn failure_after_go_away(last_stream: u8) -> ClientError {
+        const SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
+        let go_away = [0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, last_stream, 0, 0, 0, 0];
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let server = async {
+            let (mut socket, _) = listener.accept().await.unwrap();
+            socket.write_all(&SETTINGS).await.unwrap();
+            let mut received = Vec::new();
+            while memchr::memmem::find(&received, b"things").is_none() {
+                assert_ne!(socket.read_buf(&mut received).await.unwrap(), 0);
+            }
+            socket.write_all(&go_away).await.unwrap();
+            socket.shutdown().await.unwrap();
+            socket
+        };
+        let api = PublicApi::new([address].into(), None).unwrap();
+        let mut client = Client::new(api, 0, Duration::from_secs(60));
+        let (_socket, answer) = tokio::join!(server, client.flush("things"));
+        answer.unwrap_err()
+    }
+
+    #[tokio::test]
+    async fn only_requests_that_a_go_away_excludes_count_as_refused() {
+        let excluded = failure_after_go_away(0).await;
+        assert!(matches!(excluded, ClientError::Refused(_)), "{excluded}");
+        let included = failure_after_go_away(1).await;
+        assert!(matches!(included, ClientError::Unknown(_)), "{included}");
+    }
 
     #[tokio::test]
     async fn requests_that_were_never_sent_count_as_refused() {
