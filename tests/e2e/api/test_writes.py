@@ -254,10 +254,9 @@ def test_an_upsert_into_an_auto_id_collection_answers_with_the_keys(client, name
     generated, kept = client.upsert(name, rows)["ids"]
     assert kept == key and generated not in (key, key + 1_000_000)
     assert list(client.upsert(name, {"id": key, "k": 4}, partial_update=True)["ids"]) == [key]
-    assert list(client.query(name, filter="id > 0", output_fields=["n", "m", "k"])) == [
-        {"id": key, "m": 2, "k": 4},
-        {"id": generated, "n": 3},
-    ]
+    # Each proxy generates keys from a block of its own, so the later key may be the lower one.
+    expected = sorted([{"id": key, "m": 2, "k": 4}, {"id": generated, "n": 3}], key=lambda it: it["id"])
+    assert list(client.query(name, filter="id > 0", output_fields=["n", "m", "k"])) == expected
 
 
 def test_a_given_key_is_refused_when_the_server_generates_keys(client, name):
