@@ -44,7 +44,12 @@ def test_a_graph_that_cannot_beat_the_bound_does_less_and_hits_do_not_depend_on_
         report = search(client, name, QUERIES, partitions, explain=True)[0][0]["entity"]["$explain"]
         return next(work["distances"] for work in report if work["rows"] == len(FAR))
 
-    assert distances_in_far(None) < 0.75 * distances_in_far(["far"])
+    # Each node has its own bound, and a cluster may place the two segments on different nodes.
+    nodes = {tuple(segment.nodeIds) for segment in client._get_connection().get_query_segment_info(name)}
+    if len(nodes) == 1:
+        assert distances_in_far(None) < 0.75 * distances_in_far(["far"])
+    else:
+        assert distances_in_far(None) == distances_in_far(["far"])
     # Many query vectors are divided among threads, and a single one is not.
     together = [hits.ids for hits in search(client, name, QUERIES)]
     assert [search(client, name, [query])[0].ids for query in QUERIES] == together
