@@ -48,9 +48,9 @@ STEPS = {
         Step(
             "recall",
             "recall and its cost on four real sets",
-            RECALL + f" --peers faiss-ivf --data {','.join(SETS)} cost",
+            RECALL + f" --data {','.join(SETS)} cost",
             "figures.json",
-            tuple(RECALL + f" --peers faiss-ivf --data {name} load" for name in SETS),
+            tuple(RECALL + f" --data {name} load" for name in SETS),
         ),
         Step(
             "growth",

@@ -137,17 +137,17 @@ def filters(run: Run) -> str:
 def recall(run: Run) -> str:
     def row(results: dict[str, Any], label: str) -> list[Any]:
         (point,) = (it for it in results["series"]["recall targets"] if it["label"] == label)
-        (ratio,) = (it["value"] for it in results["ratios"] if it["what"] == f"{label} over faiss-ivf")
-        return [f"{point['recall']:.3f}", point["mean_ms"], ratio]
+        (ratio,) = (it for it in results["ratios"] if it["what"] == f"{label} over the best peer")
+        return [f"{point['recall']:.3f}", point["mean_ms"], f"{number(ratio['value'])} ({ratio['other']})"]
 
     head = [
         "set",
         "default target, 0.98: recall",
         "CPU ms",
-        "over Faiss",
+        "over the best peer",
         "target 0.95: recall",
         "CPU ms",
-        "over Faiss",
+        "over the best peer",
     ]
     return table(head, ([it["title"], *row(it, "default"), *row(it, "0.95")] for it in run.figures("recall")))
 

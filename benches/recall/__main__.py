@@ -1,4 +1,4 @@
-"""Measures the recall that searches get for a target, and their cost beside fixed efforts and Faiss.
+"""Measures the recall that searches get for a target, and their cost beside fixed efforts and other indexes.
 
     python benches/recall --bin target/release/holdfast --keep FOLDER --data EMBEDDINGS,pictures,words,sift [PART ...]
 
@@ -19,7 +19,7 @@ from pathlib import Path
 
 PROJECT = Path(__file__).resolve().parents[2]
 sys.path += [str(PROJECT / folder) for folder in ("tests/e2e/support", "benches")]
-# Faiss is timed by the clock of this thread.
+# The peers search on one thread.
 os.environ.update(OMP_NUM_THREADS="1", OPENBLAS_NUM_THREADS="1")
 
 import peers  # noqa: E402 - found by the lines above
@@ -61,13 +61,13 @@ def parse() -> argparse.Namespace:
     add("--keep", type=Path, metavar="FOLDER", help="keeps indexed rows, exact answers and peers for later runs")
     add("--out", type=Path, default=PROJECT / "target/recall", metavar="FOLDER", help="for tables, figures and plot")
     add("--targets", type=targets, default=[DEFAULT_TARGET, 0.95], help="start and growth use only the first")
-    add("--peers", type=names, default=list(peers.NAMES), help=f"of {','.join(peers.NAMES)}, or none")
+    add("--peers", type=names, default=peers.USUAL, help=f"of {','.join(peers.PEERS)}, or none")
     add("--index", default="AUTOINDEX", choices=["AUTOINDEX", "HNSW", "IVF_RABITQ"])
     add("--index-params", type=json.loads, default={}, metavar="JSON")
     add("--limit", type=int, default=10)
-    add("--batch", type=int, default=100, help="queries in a timed call, at most 100")
+    add("--batch", type=int, default=100, help="queries in a timed call of every engine, at most 100")
     options = parser.parse_args()
-    for what, asked, known in (("part", options.parts, PARTS), ("peer", options.peers, peers.NAMES)):
+    for what, asked, known in (("part", options.parts, PARTS), ("peer", options.peers, peers.PEERS)):
         if unknown := [name for name in asked if name not in known]:
             parser.error(f"there is no {what} {unknown[0]}: choose from {', '.join(known)}")
     return options
@@ -82,7 +82,8 @@ def main() -> int:
         options.keep = (options.keep or Path(stack.enter_context(tempfile.TemporaryDirectory()))).resolve()
         for data in options.data:
             stored = Stored(sets.load(Path(data), options.rows, public_sets.QUERIES, options.metric), options)
-            measured.append(results := Results(stored.title, stored.load()["cpu_seconds"]))
+            load = stored.load()
+            measured.append(results := Results(stored.title, load["cpu_seconds"], load["refinement_cpu_seconds"]))
             for part in options.parts:
                 note(f"{stored.title}: {part}")
                 PARTS[part](stored, results)

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import TypeVar
 
 import numpy as np
-from peers import LISTS, RECALL_MAX, Peer
+from peers import PEERS, RECALL_MAX
 from searches import TURN, Application, Params, Point, Searcher, fresh, in_turns
 from stored import COLLECTION, Stored
 from workloads import FILTERS, KINDS, OWN, Workload
@@ -29,10 +29,12 @@ TIMED, RESTARTED = 5_000, 3_000
 WINDOW, DIP, TOLERANCE = 200, 0.02, 0.01
 #: A minority sends one query for so many of the majority's.
 MAJORITY = 32
-BEST_FIXED, TENTH = "the best fixed effort", "a tenth of the rows"
-LATER, CHEAPEST = "later searches", "the cheapest"
+#: After a restart, a server may spend so many CPU seconds for each row on reaching its full speed.
+RESTART_SECONDS_PER_ROW = 10e-6
+BEST_FIXED, BEST_PEER, TENTH = "the best fixed effort", "the best peer", "a tenth of the rows"
+ALLOWED, CHEAPEST = "ten CPU seconds for a million rows", "the cheapest"
 #: A search should cost at most so many times as much as each of these.
-GOALS = {BEST_FIXED: 1.5, LISTS: 0.5, TENTH: 3.0, LATER: 1.5, CHEAPEST: 1.25}
+GOALS = {BEST_FIXED: 1.5, BEST_PEER: 1.0, TENTH: 2.5, ALLOWED: 1.0, CHEAPEST: 1.25}
 
 #: Holdfast's series in the plot.
 TARGETS, CAUTIOUS_DEFAULT, FIXED = "recall targets", "cautious default", "fixed efforts"
@@ -45,6 +47,8 @@ class Ratio:
     what: str
     value: float | None
     most: float | None
+    #: The name of the other, if `what` does not say which it is.
+    other: str = ""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -65,8 +69,10 @@ class Results:
     """All that was measured on one set."""
 
     title: str
-    #: The server's CPU time from its start until all rows had their final index.
+    #: The server's CPU time from its start until all rows had their index.
     load_cpu_seconds: float
+    #: The CPU time for the fewer and denser graphs that followed the first searches.
+    refinement_cpu_seconds: float
     #: The points of the plot, by series.
     series: dict[str, list[Point]] = dataclasses.field(default_factory=dict)
     #: A search of a tenth of the rows, and one of all.
@@ -90,13 +96,10 @@ def cost(stored: Stored, results: Results) -> None:
         (point,) = in_turns({"cautious": application.searcher(own, {})}, numbers)
         results.series[CAUTIOUS_DEFAULT].append(application.explain(own, {}, point))
 
-    peers = {name: (Peer(name, stored), 1) for name in options.peers}
-    if LISTS in peers and options.batch > 1:
-        # Lists gain much from batches, because a list is then read once for several queries.
-        peers[f"{LISTS} in batches"] = (peers[LISTS][0], options.batch)
-    for name, (peer, batch) in peers.items():
-        settings = [(setting, peer.searcher(setting, batch), recall) for setting, recall in peer.settings]
-        results.series[name] = _curve(settings, own, min(30 * batch, TURN))
+    peers = [PEERS[name](stored) for name in options.peers]
+    for peer in peers:
+        settings = [(str(setting), peer.searcher(setting), recall) for setting, recall in peer.settings]
+        results.series[peer.name] = _curve(settings, own, TURN)
 
     for target in sorted({*options.targets, *PLOTTED_TARGETS}):
         params, name = _params(target), _name(target)
@@ -107,16 +110,22 @@ def cost(stored: Stored, results: Results) -> None:
                 # Live recall takes many samples of the first searches with fixed efforts. Those are not timed.
                 application.searcher(own, efforts[0][0])(own.stream(LEARNING))
                 rivals[BEST_FIXED] = [application.searcher(own, effort) for effort in _around(efforts, target)]
-                for rival, (peer, batch) in peers.items():
-                    if rival.startswith(LISTS):
-                        rivals[rival] = [peer.searcher(setting, batch) for setting in _around(peer.settings, target)]
+                reached = float(application.searcher(own, params)(numbers)[0].mean())
+                for peer in peers:
+                    rivals[peer.name] = [peer.searcher(setting) for setting in _around(peer.settings, reached)]
             searchers = {f"{rival}:{n}": search for rival, pair in rivals.items() for n, search in enumerate(pair)}
             point, *others = in_turns({name: application.searcher(own, params)} | searchers, own.stream(TIMED, seed=1))
             results.series[TARGETS].append(application.explain(own, params, point))
         results.checks.append(Check(f"{name}, own queries: while timed", point.recall, target - TOLERANCE))
+        ratios = {}
         for rival in rivals:
-            ms = _ms_at([other for other in others if other.label.startswith(f"{rival}:")], target)
-            results.ratios.append(Ratio(f"{name} over {rival}", ms and point.mean_ms / ms, GOALS.get(rival)))
+            around = [other for other in others if other.label.startswith(f"{rival}:")]
+            ms = _ms_at(around, target if rival == BEST_FIXED else point.recall)
+            ratios[rival] = ms and point.mean_ms / ms
+            results.ratios.append(Ratio(f"{name} over {rival}", ratios[rival], GOALS.get(rival)))
+        if over_peers := [(ratio, rival) for rival, ratio in ratios.items() if ratio and rival != BEST_FIXED]:
+            ratio, best = max(over_peers)
+            results.ratios.append(Ratio(f"{name} over {BEST_PEER}", ratio, GOALS[BEST_PEER], best))
 
 
 def start(stored: Stored, results: Results) -> None:
@@ -165,7 +174,7 @@ def applications(stored: Stored, results: Results) -> None:
 
 
 def restart(stored: Stored, results: Results) -> None:
-    """The cost of the first searches after a restart, over that of later ones."""
+    """How much more the first searches after a restart cost than later ones."""
     own, target = stored.workload(OWN), stored.options.targets[0]
     with fresh(stored) as application:
         _learn(application, stored, OWN, target)
@@ -175,7 +184,9 @@ def restart(stored: Stored, results: Results) -> None:
             search = {"": restarted.searcher(own, _params(target))}
             first, _, later = (in_turns(search, own.stream(RESTARTED, seed))[0] for seed in range(3))
     what = f"{_name(target)}, the first {RESTARTED:,} searches after a restart"
-    results.ratios.append(Ratio(f"{what} over {LATER}", first.mean_ms / later.mean_ms, GOALS[LATER]))
+    extra_seconds = RESTARTED * (first.mean_ms - later.mean_ms) / 1e3
+    allowed = RESTART_SECONDS_PER_ROW * len(stored.vectors.rows)
+    results.ratios.append(Ratio(f"the extra cost of {what} over {ALLOWED}", extra_seconds / allowed, GOALS[ALLOWED]))
     results.checks.append(Check(what, first.recall, target - TOLERANCE))
 
 
@@ -224,7 +235,7 @@ def load(stored: Stored, results: Results) -> None:
     for name in (*KINDS, *FILTERS):
         stored.workload(name)
     for name in stored.options.peers:
-        Peer(name, stored)
+        PEERS[name](stored)
 
 
 PARTS: dict[str, Callable[[Stored, Results], None]] = {

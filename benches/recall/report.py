@@ -9,13 +9,15 @@ import numpy as np
 from matplotlib import ticker
 from matplotlib.figure import Figure
 from parts import CAUTIOUS_DEFAULT, FIXED, TARGETS, Results
+from peers import PEERS
 
 STYLES: dict[str, dict[str, Any]] = {
     TARGETS: {"color": "tab:red", "marker": "o", "linestyle": "", "zorder": 4},
     CAUTIOUS_DEFAULT: {"color": "tab:red", "marker": "s", "markersize": 10, "fillstyle": "none", "linestyle": ""},
     FIXED: {"color": "tab:blue", "marker": ".", "linewidth": 2},
+    "SymphonyQG": {"color": "tab:purple", "marker": "."},
+    "ScaNN": {"color": "tab:orange", "marker": "."},
     "faiss-ivf": {"color": "tab:green", "marker": "."},
-    "faiss-ivf in batches": {"color": "tab:green", "marker": ".", "linestyle": ":"},
     "faiss-hnsw": {"color": "tab:gray", "marker": "."},
 }
 BACKGROUND = {"facecolor": "white", "alpha": 0.7, "linewidth": 0, "pad": 0}
@@ -40,6 +42,7 @@ def tables(results: Results) -> str:
         lines += ["", "| cost | measured | goal | |", "|---|---:|---:|---|"]
         for ratio in results.ratios:
             value = f"{ratio.value:.2f} x" if ratio.value else "the other does not reach the target"
+            value += f" ({ratio.other})" if ratio.other else ""
             verdict = "missed" if ratio.value and ratio.most and ratio.value > ratio.most else ""
             lines.append(f"| {ratio.what} | {value} | {f'{ratio.most} x' if ratio.most else ''} | {verdict} |")
     if results.checks:
@@ -63,7 +66,7 @@ def plot(measured: list[Results], path: Path) -> None:
             points = points[max(sum(point.recall < LOWEST for point in points) - 1, 0) :]
             recalls = [min(point.recall, HIGHEST) for point in points]
             times = [point.mean_ms if name in (TARGETS, CAUTIOUS_DEFAULT) else point.ms for point in points]
-            panel.plot(recalls, times, label=name if name.startswith("faiss") else f"Holdfast, {name}", **STYLES[name])
+            panel.plot(recalls, times, label=name if name in PEERS else f"Holdfast, {name}", **STYLES[name])
             if name == TARGETS:
                 _label(panel, [point.label for point in points], recalls, times)
         panel.set(title=results.title, xlabel="recall", ylabel="CPU ms for a query", yscale="log")

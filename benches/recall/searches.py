@@ -122,9 +122,9 @@ class Application:
         return np.reshape(answer.results.ids.int_id.data, (len(numbers), workload.limit))
 
     def _wait_until_idle(self) -> None:
-        """Waits until no thread of the server runs or waits for a core, but at most for a second of its CPU time."""
+        """Waits until no thread of the server runs or waits for a core, but at most for a minute of its CPU time."""
         assert self.server.process
-        threads, until = Path(f"/proc/{self.server.process.pid}/task"), self.server.cpu_seconds() + 1
+        threads, until = Path(f"/proc/{self.server.process.pid}/task"), self.server.cpu_seconds() + 60
         while any(map(_is_running, threads.iterdir())) and self.server.cpu_seconds() < until:
             time.sleep(0.002)
 

@@ -28,6 +28,8 @@ COLLECTION = "rows"
 TIMEOUT = 4 * 3_600
 #: The last merges begin after 100 s without writes.
 QUIET_SECONDS = 130
+#: After so many queries, a collection counts as searched. Its refinement begins within `REFINEMENT_SECONDS`.
+SEARCHED_QUERIES, REFINEMENT_SECONDS = 3_000, 60
 
 
 class Stored:
@@ -60,7 +62,10 @@ class Stored:
             )
 
     def load(self) -> dict[str, Any]:
-        """Inserts the rows and waits for their indexes, unless an earlier run did. Returns the figures of the load."""
+        """Inserts and searches the rows, and waits for their final indexes, unless an earlier run did.
+
+        Returns the figures of the load.
+        """
         record = self.folder / "loaded.json"
         if not record.is_file():
             note(f"{self.title}: loading")
@@ -69,13 +74,23 @@ class Stored:
                 client = MilvusClient(server.uri, timeout=TIMEOUT)
                 self._fill(client)
                 _wait_for_jobs(server, QUIET_SECONDS)
+                loaded = server.cpu_seconds()
+                self._search(client)
+                searched = server.cpu_seconds()
+                _wait_for_jobs(server, REFINEMENT_SECONDS)
                 segments = sorted(segment.num_rows for segment in client.list_persistent_segments(COLLECTION))
                 if sum(segments) != len(self.vectors.rows):
                     raise RuntimeError(f"{self.title}: the segments have {segments} rows")
                 described = client.describe_index(COLLECTION, "v")
                 kinds = described.get("served_by", described["index_type"])
-                figures = {"cpu_seconds": server.cpu_seconds(), "segments": segments, "served_by": kinds}
+                figures: dict[str, Any] = {
+                    "cpu_seconds": loaded,
+                    "refinement_cpu_seconds": server.cpu_seconds() - searched,
+                }
+                figures |= {"segments": segments, "served_by": kinds}
                 client.close()
+            # The servers on copies of this folder must learn their efforts themselves.
+            shutil.rmtree(self.folder / "data" / "objects" / "recall", ignore_errors=True)
             record.write_text(json.dumps(figures))
         return json.loads(record.read_text())
 
@@ -97,6 +112,11 @@ class Stored:
             dynamic.scalars.json_data.data.extend(b'{"side":%d}' % side[key] for key in keys)
             bulk.send(client, request, TIMEOUT)
         client.flush(COLLECTION, timeout=TIMEOUT)
+
+    def _search(self, client: MilvusClient) -> None:
+        queries = self.vectors.queries
+        for number in range(SEARCHED_QUERIES):
+            client.search(COLLECTION, [queries[number % len(queries)]], limit=self.options.limit)
 
     @contextlib.contextmanager
     def server(self) -> Iterator[Server]:
