@@ -40,9 +40,10 @@ pub(crate) async fn watch(budget: Arc<MemoryBudget>) {
         let is_at_rest = resident < budget.total() / 2 && resident.abs_diff(before) < BYTES_MIN / 8;
         periods = if is_at_rest { PERIODS_AT_REST } else { 1 };
         before = resident;
-        if trimming.is_due(resident, budget.used_total(), budget.total()) {
+        let counted = || budget.used_total() + budget.lent();
+        if trimming.is_due(resident, counted(), budget.total()) {
             let left = tokio::task::spawn_blocking(trim).await.ok().flatten();
-            trimming.done(left.unwrap_or(resident), budget.used_total());
+            trimming.done(left.unwrap_or(resident), counted());
         }
     }
 }

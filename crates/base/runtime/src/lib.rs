@@ -38,7 +38,7 @@ pub use backoff::Backoff;
 pub use clock::{Clock, ManualClock, SystemClock};
 pub use cpu_pool::{Cancelled, CpuPool, PoolError};
 pub use hlc::Hlc;
-pub use memory::{MemoryBudget, MemoryKind, OverBudget, Reservation};
+pub use memory::{Loan, MemoryBudget, MemoryKind, OverBudget, Reservation};
 pub use reloadable::Reloadable;
 pub use secret::Secret;
 pub use shutdown::Shutdown;

@@ -12,8 +12,10 @@
 //! Memory is reserved before it is allocated ([`MemoryBudget::reserve`]). Some memory is needed
 //! even if the budget is used up: for acknowledged rows that are replayed, for deletes that are
 //! applied, and for a flush, which frees memory. It is charged instead ([`MemoryBudget::charge`]).
-//! A charge may exceed the total; reservations then wait until enough is released.
+//! A charge may exceed the total; reservations then wait until enough is released. Memory that nobody
+//! needs can be lent until somebody does ([`MemoryBudget::lend`]).
 
+mod loans;
 mod working;
 
 use std::{
@@ -25,7 +27,7 @@ use holdfast_types::{Code, Coded};
 use metrics::{Gauge, counter, gauge};
 use tokio::sync::Notify;
 
-pub use self::working::WorkingMemory;
+pub use self::{loans::Loan, working::WorkingMemory};
 
 /// What memory is used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -125,6 +127,7 @@ pub struct MemoryBudget {
     total: u64,
     used: Mutex<Used>,
     holders: working::Holders,
+    loans: loans::Loans,
     released: Notify,
     /// By kind. Cached, because finding a metric by its name costs more than a reservation.
     gauges: [Gauge; MemoryKind::ALL.len()],
@@ -145,6 +148,7 @@ impl MemoryBudget {
             total,
             used: Mutex::default(),
             holders: working::Holders::default(),
+            loans: loans::Loans::new(),
             released: Notify::new(),
             gauges,
         })
@@ -302,6 +306,8 @@ impl MemoryBudget {
         }
         used[kind.index()] = own + bytes;
         self.publish(kind, own + bytes);
+        drop(used);
+        self.recall_loans();
         Ok(Reservation {
             budget: Arc::clone(self),
             kind,
@@ -313,6 +319,8 @@ impl MemoryBudget {
         let mut used = self.lock();
         used[kind.index()] += bytes;
         self.publish(kind, used[kind.index()]);
+        drop(used);
+        self.recall_loans();
     }
 
     fn release(&self, kind: MemoryKind, bytes: u64) {

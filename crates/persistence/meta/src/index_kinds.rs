@@ -10,11 +10,11 @@ use holdfast_types::{Bm25Params, Code, Failure, MinHashParams};
 
 use crate::{IndexKind, IndexMeta};
 
-/// The `efConstruction` of `AUTOINDEX`. On the real sets, a build with 200 takes up to twice as long,
-/// and makes searches noticeably faster only on word vectors.
+/// The `efConstruction` of the first graphs of `AUTOINDEX`.
 const AUTO_EF_CONSTRUCTION: u32 = 80;
-/// The `efConstruction` of the graphs that `AUTOINDEX` has built up to release 0.5.0.
-const EARLIER_EF_CONSTRUCTION: u32 = 200;
+/// The `efConstruction` of refined graphs, and of all that `AUTOINDEX` has built up to release 0.5.0. Such
+/// a build takes twice as long.
+const DENSE_EF_CONSTRUCTION: u32 = 200;
 
 impl IndexKind {
     /// What `AUTOINDEX` builds first for dense vectors, and keeps if memory is short.
@@ -30,7 +30,9 @@ impl IndexKind {
     };
     /// What `AUTOINDEX` usually builds for dense vectors.
     pub const AUTO_COMPACT: Self = Self::auto_graph(AUTO_EF_CONSTRUCTION, false);
-    /// What `AUTOINDEX` builds for dense vectors of many dimensions if there is memory to spare.
+    /// What replaces [`Self::AUTO_COMPACT`] in a shard that rests and is searched.
+    pub const AUTO_DENSE: Self = Self::auto_graph(DENSE_EF_CONSTRUCTION, false);
+    /// What `AUTOINDEX` builds if it is asked for the fast layout. Releases up to 0.6.0 also chose it.
     pub const AUTO_FAST: Self = Self::auto_graph(AUTO_EF_CONSTRUCTION, true);
 
     const fn auto_graph(ef_construction: u32, fast: bool) -> Self {
@@ -49,8 +51,8 @@ impl IndexKind {
             Self::AUTO_KEPT_LISTS,
             Self::AUTO_COMPACT,
             Self::AUTO_FAST,
-            Self::auto_graph(EARLIER_EF_CONSTRUCTION, false),
-            Self::auto_graph(EARLIER_EF_CONSTRUCTION, true),
+            Self::AUTO_DENSE,
+            Self::auto_graph(DENSE_EF_CONSTRUCTION, true),
         ];
         choices.contains(self)
     }

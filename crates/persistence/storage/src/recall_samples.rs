@@ -2,7 +2,7 @@
 //!
 //! Nothing needs them, so they are replaced in place, and no copy of the store has them.
 
-use std::time::Duration;
+use std::{collections::HashSet, time::Duration};
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -67,6 +67,23 @@ impl Store {
             bytes = key.encrypt(name.as_bytes(), &bytes).into();
         }
         Ok(self.put_named(&name, bytes).await?)
+    }
+
+    /// The collections that have samples.
+    ///
+    /// # Errors
+    /// The store is unreachable.
+    pub async fn collections_with_recall_samples(
+        &self,
+    ) -> Result<HashSet<CollectionId>, StorageError> {
+        let folder = Location::from(FOLDER);
+        let listed = match self.objects().list_with_delimiter(Some(&folder)).await {
+            Ok(listed) => listed.common_prefixes,
+            Err(object_store::Error::NotFound { .. }) => Vec::new(),
+            Err(error) => return Err(StorageError::of_store("list", &FOLDER, error)),
+        };
+        let ids = listed.iter().filter_map(|it| it.filename()?.parse().ok());
+        Ok(ids.map(CollectionId).collect())
     }
 
     /// Deletes the samples that are old, and those of collections that do not `exist`.

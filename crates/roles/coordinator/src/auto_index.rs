@@ -1,7 +1,8 @@
 //! Keeps choosing what `AUTOINDEX` builds for each segment. [`plan`] divides the memory.
 //!
 //! A segment first gets IVF lists, which take a sixth of the time of a graph. The graph follows once no
-//! merge is likely to replace the segment, so a row of a bulk load gets its graph once.
+//! merge is likely to replace the segment, so a row of a bulk load gets its graph once. A denser graph
+//! replaces that if the shard is [refined](crate::refinement).
 //!
 //! Nothing is stored but the files themselves. A new coordinator learns what the collections need
 //! from its first pass over them, before any rebuild is due.
@@ -20,7 +21,7 @@ use holdfast_storage::{Manifest, SegmentEntry};
 use holdfast_types::{CollectionId, Failure, IndexId, SegmentId};
 
 use self::plan::{Demand, Demands, File, Tier};
-use crate::{CoordinatorService, index_jobs, properties};
+use crate::{CoordinatorService, index_jobs, properties, refinement};
 
 mod plan;
 
@@ -34,12 +35,6 @@ const MOVING_DIVISOR: u64 = 4;
 const FRESH_WAIT: Duration = Duration::from_secs(1);
 /// The memory of a query-node that has left counts for this many periods, because it may be restarting.
 const RESTART_PERIODS: u32 = 60;
-/// Minimum number of vectors for the fast graph layout, which halves the time of a memory-bound
-/// traversal. Smaller graphs mostly stay in the CPU cache.
-const FAST_VECTORS_MIN: u64 = 50_000;
-/// Minimum dimension for the fast layout. Below it, the layout saves less time, and adds up to three
-/// times the bytes of the vectors to every backup and copy.
-const FAST_DIM_MIN: usize = 384;
 
 /// What the coordinator remembers between its passes. Times are monotonic.
 #[derive(Default)]
@@ -76,6 +71,8 @@ pub(crate) struct Rebuilds {
     pub(crate) due: Vec<IndexJob>,
     /// The builds of all graphs that are to replace lists, due or not.
     pub(crate) graphs: Vec<IndexJob>,
+    /// The builds of all denser graphs, due or not.
+    pub(crate) denser: Vec<IndexJob>,
 }
 
 /// The index kind chosen for one index file.
@@ -85,6 +82,8 @@ struct Choice {
     rows: u64,
     /// Whether the segment has no file at all for the index, and so many vectors that a graph takes long.
     needs_lists: bool,
+    /// Whether the segment has a graph that a refinement would replace.
+    may_be_denser: bool,
     file: File,
     tier: Tier,
 }
@@ -109,7 +108,14 @@ impl CoordinatorService {
         manifests: &[Arc<Manifest>],
         missing: &mut [IndexJob],
     ) -> Rebuilds {
-        let (choices, reason) = self.choose(meta, manifests);
+        let (choices, mut reason) = self.choose(meta, manifests);
+        let refined = self.refined_shards(meta, manifests, &choices).await;
+        if !refined.is_empty() {
+            reason = "the collection is searched, and its rows rest".to_owned();
+        }
+        let gets_denser = |it: &Choice| {
+            it.may_be_denser && it.tier == Tier::Graph && refined.contains(&it.job.shard.index)
+        };
         let before = self
             .auto_index
             .lock()
@@ -117,7 +123,8 @@ impl CoordinatorService {
             .get_mut(&meta.id)
             .map(|it| std::mem::take(&mut it.outdated));
         let before = before.unwrap_or_default();
-        let may_grow = |it: &Choice| it.file.has.is_some_and(|has| has < it.tier);
+        let may_grow =
+            |it: &Choice| it.file.has.is_some_and(|has| has < it.tier) || gets_denser(it);
         let moving = if choices.iter().any(may_grow) {
             self.moving_rows(meta, manifests, missing).await
         } else {
@@ -133,18 +140,26 @@ impl CoordinatorService {
         let mut rebuilds = Rebuilds::default();
         for choice in &choices {
             let key = (choice.job.segment, choice.job.index);
+            let gets_denser = gets_denser(choice);
+            let kind = if gets_denser {
+                IndexKind::AUTO_DENSE
+            } else {
+                choice.tier.kind()
+            };
             let chosen = IndexJob {
-                kind: Some(choice.tier.kind().encode()),
+                kind: Some(kind.encode()),
                 ..choice.job.clone()
             };
             let has = choice.file.has.unwrap_or(choice.first_tier());
             let gets_graph = has == Tier::Lists && choice.tier > has;
             rebuilds.graphs.extend(gets_graph.then(|| chosen.clone()));
+            rebuilds.denser.extend(gets_denser.then(|| chosen.clone()));
             let moving = moving.get(&chosen.shard.index).copied().unwrap_or(0);
-            let is_unsettled = choice.tier > has && moving >= choice.rows.div_ceil(MOVING_DIVISOR);
+            let grows = gets_graph || gets_denser;
+            let is_unsettled = grows && moving >= choice.rows.div_ceil(MOVING_DIVISOR);
             if choice.file.has.is_none() {
                 first.insert(key, has);
-            } else if has != choice.tier && (gets_graph || meta.load.is_some()) && !is_unsettled {
+            } else if (grows || (has != choice.tier && meta.load.is_some())) && !is_unsettled {
                 let since = before.get(&key).copied().unwrap_or(now);
                 outdated.insert(key, since);
                 // A few moving rows may be the beginning of many, which only waiting shows.
@@ -165,6 +180,21 @@ impl CoordinatorService {
             collections.insert(meta.id, LastPass { reason, outdated });
         }
         rebuilds
+    }
+
+    /// The shards of a collection that are refined now.
+    async fn refined_shards(
+        &self,
+        meta: &CollectionMeta,
+        manifests: &[Arc<Manifest>],
+        choices: &[Choice],
+    ) -> HashSet<u32> {
+        let has_work = choices.len() > manifests.len() || choices.iter().any(|it| it.may_be_denser);
+        if has_work && manifests.iter().any(|it| self.may_be_refined(meta, it)) {
+            self.learn_whether_searched(meta.id).await;
+        }
+        let refined = manifests.iter().filter(|it| self.is_refined(meta, it));
+        refined.map(|it| it.shard.index).collect()
     }
 
     /// The rows of each shard that may soon be part of a merge: those that are not flushed, wait for one of
@@ -296,8 +326,6 @@ impl CoordinatorService {
         let mut choices = Vec::new();
         let budget = self.parts.budget.total();
         let rows_min = self.options.index_rows_min;
-        // The fast layout is larger than the rows, and would be written again with each merge.
-        let is_churning = self.churn.lock().contains_key(&meta.id);
         for index in meta.indexes.iter().filter(|it| it.is_automatic()) {
             let field = meta.schema.field_by_id(index.field);
             let dim = field.and_then(|field| field.dim).unwrap_or(0) as usize;
@@ -312,41 +340,33 @@ impl CoordinatorService {
                 .flat_map(|m| m.segments.iter().map(move |it| (m.shard, it)));
             let segments: Vec<_> = segments.filter(|(_, it)| needs_file(it)).collect();
             let vectors_of = |it: &SegmentEntry| holdfast_scan::indexed_vectors(field, it);
-            let all: u64 = segments.iter().map(|(_, it)| vectors_of(it)).sum();
             let kept_lists = segments.iter().filter(|(_, it)| {
                 index_jobs::built_kind(index, it) == Some(IndexKind::AUTO_KEPT_LISTS)
             });
             let largest_kept = kept_lists.map(|(_, it)| vectors_of(it)).max().unwrap_or(0);
             for (shard, segment) in segments {
                 let vectors = vectors_of(segment);
-                let has = index_jobs::built_kind(index, segment).and_then(|kind| Tier::of(&kind));
-                let build = |layout| {
-                    build_bytes(
+                let kind = index_jobs::built_kind(index, segment);
+                let has = kind.as_ref().and_then(Tier::of);
+                let is_too_large = budget / 2
+                    < build_bytes(
                         vectors,
                         dim,
                         HnswParams::TYPICAL,
-                        layout,
+                        HnswLayout::Compact,
                         self.parts.graph_builder,
-                    )
-                };
-                let is_large = all >= FAST_VECTORS_MIN && vectors >= FAST_VECTORS_MIN.min(all / 8);
+                    );
                 // Only segments that were sized for IVF lists can be too large for a graph.
                 let had_lists =
                     matches!(index.first_kind(), IndexKind::Ivf { .. }) || has == Some(Tier::Lists);
                 // Where one graph did not pay, those of similar segments are not tried.
                 let is_like_kept = vectors / 2 < largest_kept;
-                let highest =
-                    if is_like_kept || (had_lists && build(HnswLayout::Compact) > budget / 2) {
-                        Tier::Lists
-                    } else if is_large
-                        && dim >= FAST_DIM_MIN
-                        && !is_churning
-                        && build(HnswLayout::Fast) <= budget / 4
-                    {
-                        Tier::Fast
-                    } else {
-                        Tier::Compact
-                    };
+                let highest = if is_like_kept || (had_lists && is_too_large) {
+                    Tier::Lists
+                } else {
+                    Tier::Graph
+                };
+                let is_dense = |it: &IndexKind| it.has_links_for(&IndexKind::AUTO_DENSE);
                 let highest = highest.max(has.unwrap_or(highest));
                 let is_unindexed = segment.indexes.iter().all(|it| it.index != index.id);
                 choices.push(Choice {
@@ -358,10 +378,15 @@ impl CoordinatorService {
                     },
                     rows: segment.rows,
                     needs_lists: is_unindexed && vectors >= GRAPH_ROWS_MIN,
+                    may_be_denser: has == Some(Tier::Graph)
+                        && !kind.as_ref().is_some_and(is_dense)
+                        && !is_too_large
+                        && vectors >= refinement::ROWS_MIN,
                     file: File {
                         vectors: vectors * copies,
                         dim: dim as u64,
                         has,
+                        has_blocks: matches!(kind, Some(IndexKind::Hnsw { fast: true, .. })),
                         highest,
                     },
                     tier: highest,

@@ -12,8 +12,12 @@ use holdfast_node_api::{coordinator::Indexing, worker::IndexJob};
 use holdfast_storage::Manifest;
 use holdfast_types::{IndexId, SegmentId};
 
+use crate::auto_index::Rebuilds;
+
 /// A graph takes about this many times as long to build as IVF lists over the same rows.
 const GRAPH_WORK: u64 = 6;
+/// A denser graph takes about this many times as long to build as the first one.
+const DENSER_WORK: u64 = 2;
 /// A build that takes longer than expected is still assumed to have this share of its time left.
 const LEFT_MIN: f64 = 0.1;
 
@@ -45,6 +49,7 @@ pub(crate) struct Backlog {
     work: HashMap<Build, u64>,
     unindexed_rows: u64,
     rows_awaiting_graph: u64,
+    rows_awaiting_denser_graph: u64,
     /// The running builds, each with the monotonic time of its start and its work.
     running: HashMap<Build, (Duration, u64)>,
     /// The time and the work of the builds that have finished.
@@ -52,17 +57,22 @@ pub(crate) struct Backlog {
 }
 
 impl Backlog {
-    /// Replaces the builds by those that a pass has found: the `missing` indexes, and the `graphs` that
-    /// are to replace IVF lists.
+    /// Replaces the builds by those that a pass has found: the `missing` indexes, and the graphs that
+    /// are to replace other indexes.
     pub(crate) fn set(
         &mut self,
         manifests: &[Arc<Manifest>],
         missing: &[IndexJob],
-        graphs: &[IndexJob],
+        rebuilds: &Rebuilds,
     ) {
         let segments = manifests.iter().flat_map(|it| &it.segments);
         let rows: HashMap<_, _> = segments.map(|it| (it.id, it.rows)).collect();
-        self.set_builds(|segment| rows[&segment], missing, graphs);
+        self.set_builds(
+            |segment| rows[&segment],
+            missing,
+            &rebuilds.graphs,
+            &rebuilds.denser,
+        );
     }
 
     fn set_builds(
@@ -70,6 +80,7 @@ impl Backlog {
         rows_of: impl Fn(SegmentId) -> u64,
         missing: &[IndexJob],
         graphs: &[IndexJob],
+        denser: &[IndexJob],
     ) {
         let rows_in = |jobs: &[IndexJob]| {
             let builds = jobs.iter().filter_map(Build::of);
@@ -81,6 +92,10 @@ impl Backlog {
         let work = |it: Build| rows_of(it.segment) * if it.is_graph { GRAPH_WORK } else { 1 };
         let builds = missing.iter().chain(graphs).filter_map(Build::of);
         self.work = builds.map(|it| (it, work(it))).collect();
+        self.rows_awaiting_denser_graph = rows_in(denser);
+        let denser = denser.iter().filter_map(Build::of);
+        self.work
+            .extend(denser.map(|it| (it, DENSER_WORK * work(it))));
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -108,6 +123,7 @@ impl Backlog {
         let parts = [
             (self.unindexed_rows, "their index"),
             (self.rows_awaiting_graph, "a graph"),
+            (self.rows_awaiting_denser_graph, "a denser graph"),
         ];
         let parts = parts.iter().filter(|(rows, _)| *rows > 0);
         let parts = parts.map(|(rows, what)| format!("{rows} rows wait for {what}"));
@@ -164,10 +180,10 @@ mod tests {
         let lists = [1, 2].map(|segment| job(segment, &IndexKind::AUTO_LISTS));
         let graphs = [1, 2].map(|segment| job(segment, &IndexKind::AUTO_COMPACT));
         let mut backlog = Backlog::default();
-        backlog.set_builds(|_| 1_024, &[job(1, &IndexKind::Inverted)], &[]);
+        backlog.set_builds(|_| 1_024, &[job(1, &IndexKind::Inverted)], &[], &[]);
         assert!(backlog.is_empty());
 
-        backlog.set_builds(|_| 1_024, &lists, &graphs);
+        backlog.set_builds(|_| 1_024, &lists, &graphs, &[]);
         backlog.note_start(&lists[0], at(0));
         assert_eq!(
             backlog.report(1, at(5)).summary,
@@ -176,7 +192,7 @@ mod tests {
         backlog.note_end(&lists[0], true, at(10));
         backlog.note_start(&lists[1], at(10));
         backlog.note_end(&lists[1], false, at(500));
-        backlog.set_builds(|_| 1_024, &[], &graphs);
+        backlog.set_builds(|_| 1_024, &[], &graphs, &[]);
         assert_eq!(
             backlog.report(1, at(500)).summary,
             "2048 rows wait for a graph, about 2 min left"

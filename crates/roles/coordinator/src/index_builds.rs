@@ -16,7 +16,7 @@ use holdfast_runtime::Shutdown;
 use holdfast_storage::Manifest;
 use holdfast_types::{Code, CollectionId, Failure, IndexId, SegmentId, Timestamp};
 
-use crate::{CoordinatorService, index_jobs, metrics::Job};
+use crate::{CoordinatorService, auto_index::Rebuilds, index_jobs, metrics::Job};
 
 /// The missing indexes of each collection that lacks some, as of its last check.
 type MissingIndexes = BTreeMap<CollectionId, Vec<MissingIndex>>;
@@ -152,7 +152,7 @@ impl CoordinatorService {
                     let mut jobs =
                         index_jobs::missing(&meta, &manifests, self.options.index_rows_min);
                     let rebuilds = self.choose_kinds(&meta, &manifests, &mut jobs).await;
-                    self.set_backlog(meta.id, &manifests, &jobs, &rebuilds.graphs);
+                    self.set_backlog(meta.id, &manifests, &jobs, &rebuilds);
                     jobs.extend(rebuilds.due);
                     if !jobs.is_empty() {
                         let segments = manifests.iter().flat_map(|m| &m.segments);
@@ -198,11 +198,11 @@ impl CoordinatorService {
         collection: CollectionId,
         manifests: &[Arc<Manifest>],
         missing: &[IndexJob],
-        graphs: &[IndexJob],
+        rebuilds: &Rebuilds,
     ) {
         let mut backlogs = self.index_backlogs.lock();
         let backlog = backlogs.entry(collection).or_default();
-        backlog.set(manifests, missing, graphs);
+        backlog.set(manifests, missing, rebuilds);
         if backlog.is_empty() {
             backlogs.remove(&collection);
         }

@@ -76,6 +76,7 @@ mod partitions;
 mod properties;
 mod receipts;
 mod reconcile;
+mod refinement;
 mod relocate;
 mod restores;
 pub mod service;

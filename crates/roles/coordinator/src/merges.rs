@@ -46,7 +46,7 @@ const BUDGET_PER_DIVIDED_ROW: u64 = 512;
 /// commit rewrites the entries of all segments.
 const LONG_MANIFEST_SEGMENTS: usize = 128;
 /// A bulk load counts as ended after this many scheduling intervals.
-const CALM_INTERVALS: u32 = 10;
+pub(crate) const CALM_INTERVALS: u32 = 10;
 
 impl CoordinatorService {
     /// Schedules merges until `shutdown`. Each worker gets one merge of full segments and one other
@@ -368,6 +368,9 @@ impl CoordinatorService {
             jobs.extend(planned.extract_if(.., |job| job.division.is_some()));
             if let Some(goal) = &goal {
                 planned.extend(large::plan(manifest, options, mode, limits, goal, &busy));
+                if planned.is_empty() && self.is_refined(meta, manifest) {
+                    planned = large::plan_refinement(manifest, options, limits, goal, &busy);
+                }
             }
             if planned.is_empty() {
                 continue;

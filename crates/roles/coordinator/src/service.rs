@@ -87,6 +87,8 @@ pub struct CoordinatorService {
     pub(crate) requested_folds: Mutex<HashSet<ShardId>>,
     pub(crate) compactions: Mutex<Compactions>,
     pub(crate) auto_index: Mutex<AutoIndex>,
+    /// The collections whose shards are refined.
+    pub(crate) searched: Mutex<crate::refinement::Searched>,
     /// The collections whose graphs or IVF lists are not all built.
     pub(crate) index_backlogs: Mutex<HashMap<CollectionId, Backlog>>,
     /// For collections that lose rows quickly, the timestamp of the last delete that was folded.
@@ -130,6 +132,7 @@ impl CoordinatorService {
             fold_failures: Mutex::new(Failures::new(min, max)),
             compactions: Mutex::default(),
             auto_index: Mutex::default(),
+            searched: Mutex::default(),
             index_backlogs: Mutex::default(),
             churn: Mutex::default(),
             parts,

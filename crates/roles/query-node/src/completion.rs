@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use holdfast_scan::{CancelOnDrop, check_intact, within_budget};
 use holdfast_segment::{SealedSegment, SearchSpec};
-use holdfast_types::Failure;
+use holdfast_types::{Code, Failure};
 
 use crate::node::Node;
 
@@ -44,6 +44,9 @@ impl Node {
                     .await
                 {
                     Some(Ok(())) => tracing::debug!(segment = %id, "completed an index"),
+                    Some(Err(error)) if error.code == Code::DeadlineExceeded => {
+                        tracing::debug!(segment = %id, "other work needs the memory that would complete an index");
+                    }
                     Some(Err(error)) => {
                         tracing::warn!(segment = %id, %error, "could not calibrate an index or derive its codes");
                     }

@@ -58,9 +58,9 @@ pub(crate) fn graph_pays(file: Bytes) -> Result<bool, Failure> {
     Ok(choice.method.is_walk())
 }
 
-/// Returns the collection's definition for a merge. `AUTOINDEX` gets IVF lists if most source rows
-/// have them, and otherwise a compact graph. The coordinator chooses again if the new segment
-/// lasts.
+/// Returns the collection's definition for a merge. `AUTOINDEX` gets IVF lists or a dense graph if most
+/// source rows have that, and otherwise an ordinary graph. The coordinator chooses again if the new
+/// segment lasts.
 pub(crate) fn of_merge(
     meta: &Arc<CollectionMeta>,
     sources: &[SegmentEntry],
@@ -70,19 +70,20 @@ pub(crate) fn of_merge(
     let is_open = |it: &&IndexMeta| it.is_automatic() && it.kind != IndexKind::AUTO_LISTS;
     let mut chosen = Arc::clone(meta);
     for index in meta.indexes.iter().filter(is_open) {
-        let is_lists = |label: &str| matches!(index.kind_of_file(label), Ok(IndexKind::Ivf { .. }));
-        let has_lists = |it: &&SegmentEntry| {
-            it.indexes
-                .iter()
-                .any(|file| file.index == index.id && is_lists(&file.kind))
+        let most_have = |is_wanted: fn(&IndexKind) -> bool| {
+            let is_wanted = |file: &IndexEntry| {
+                file.index == index.id
+                    && index
+                        .kind_of_file(&file.kind)
+                        .is_ok_and(|it| is_wanted(&it))
+            };
+            let having = sources.iter().filter(|it| it.indexes.iter().any(is_wanted));
+            having.map(SegmentEntry::live_rows).sum::<u64>() > all / 2
         };
-        let in_lists: u64 = sources
-            .iter()
-            .filter(has_lists)
-            .map(SegmentEntry::live_rows)
-            .sum();
-        let kind = if in_lists > all / 2 {
+        let kind = if most_have(|kind| matches!(kind, IndexKind::Ivf { .. })) {
             IndexKind::AUTO_LISTS
+        } else if most_have(|kind| kind.has_links_for(&IndexKind::AUTO_DENSE)) {
+            IndexKind::AUTO_DENSE
         } else {
             IndexKind::AUTO_COMPACT
         };

@@ -7,7 +7,9 @@ use holdfast_types::{Metric, Value};
 use crate::{
     AllowedRows, Cancel, DistanceRange, GraphBuilder, HnswBuild, HnswIndex, HnswLayout, HnswParams,
     Neighbor, QueryVector, ScalarIndex, ScalarIndexKind, SparseIndex, SparseRows, SparseScoring,
-    SparseValues, VectorData, build_scalar, build_sparse, lay_out_fast,
+    SparseValues, VectorData, build_scalar, build_sparse,
+    file::{Kind, Reader},
+    lay_out_fast,
 };
 
 const HNSW: &[u8] = include_bytes!("../testdata/hnsw-v1.idx");
@@ -16,6 +18,9 @@ pub(crate) const SPARSE_V1: &[u8] = include_bytes!("../testdata/sparse-v1.idx");
 const SPARSE_BLOCKS: &[u8] = include_bytes!("../testdata/sparse-v2.idx");
 const SPARSE_FREQUENCIES: &[u8] = include_bytes!("../testdata/sparse-v2-frequencies.idx");
 const SCALAR: &[u8] = include_bytes!("../testdata/scalar-v1.idx");
+
+/// The tag of the section with the blocks of the fast layout.
+const BLOCKS: u32 = 15;
 
 const VECTORS: [f32; 12] = [0.0, 0.0, 1.0, 0.0, 0.0, 2.0, 3.0, 3.0, -1.0, 4.0, 5.0, -5.0];
 const PAIRS: [(u32, f32); 3] = [(1, 1.0), (70_000, 2.0), (1, 0.5)];
@@ -86,10 +91,37 @@ fn the_writer_still_writes_version_one() {
 #[test]
 fn the_fast_layout_is_still_written_as_version_two() {
     let fast = lay_out_fast(HNSW.to_vec(), &vectors(), &Cancel::new()).unwrap();
-    assert!(
-        fast == HNSW_FAST,
-        "the bytes have changed, which needs a new format version"
+    let [new, old] =
+        [fast, HNSW_FAST.to_vec()].map(|file| Reader::open(file.into(), Kind::Hnsw).unwrap());
+    let changed = "the bytes have changed, which needs a new format version";
+    assert_eq!(
+        (new.version(), new.sections().count()),
+        (2, old.sections().count())
     );
+    for ((tag, new), (old_tag, old)) in new.sections().zip(old.sections()) {
+        assert_eq!((tag, new.len()), (old_tag, old.len()), "{changed}");
+        if tag != BLOCKS {
+            assert!(new == old, "{changed}");
+            continue;
+        }
+        // The old blocks were computed from the vectors, and the new ones from their 8-bit codes.
+        let words = |bytes: &[u8]| {
+            Vec::from_iter(bytes.as_chunks().0.iter().map(|it| u32::from_le_bytes(*it)))
+        };
+        for (new, old) in words(new).chunks(256 + 96).zip(words(old).chunks(256 + 96)) {
+            let pairs = || new.iter().zip(old);
+            let flipped: u32 = pairs().take(256).map(|(a, b)| (a ^ b).count_ones()).sum();
+            assert!(flipped <= 24, "{flipped} bits: {changed}");
+            for (a, b) in pairs().skip(256).take(64) {
+                let [a, b] = [a, b].map(|it| f32::from_bits(*it));
+                assert!(
+                    a == b || (a - b).abs() < 0.2 + 0.05 * b.abs(),
+                    "{a} {b}: {changed}"
+                );
+            }
+            assert_eq!(new[256 + 64..], old[256 + 64..], "{changed}");
+        }
+    }
 }
 
 /// Sparse rows that produce a posting list of each form: dense, packed in blocks, and short.

@@ -8,7 +8,7 @@
 //! | [`build`]       | builds the graph                                                           |
 //! | `write`         | makes every node reachable, orders nodes for locality, writes the file     |
 //! | [`layout`]      | changes a file to the fast layout                                          |
-//! | [`blocks`]      | the fast layout: 1-bit codes of neighbours, next to each other             |
+//! | [`blocks`]      | the 1-bit codes of each node's neighbours, stored or derived               |
 //! | [`index`]       | opens the file and validates it                                            |
 //! | [`checks`]      | checks the order of nodes and the upper levels                             |
 //! | [`search`]      | one search, by the method that was chosen                                  |
@@ -19,8 +19,8 @@
 //! | [`tuning`]      | what searches for a sample of the rows show about an index                 |
 //! | [`distances`]   | distances from a query to nodes, by codes or by vectors                    |
 //! | [`walk`]        | walks over links                                                           |
-//! | [`block_walk`]  | walks over blocks that rank nodes by 1-bit estimates                       |
-//! | [`screened_walk`] | walks over blocks that rank nodes by 8-bit codes                         |
+//! | [`ranked_walk`] | walks over blocks, in the order of 1-bit estimates                         |
+//! | [`filtered_block_walk`] | walks over blocks for a filter and a fixed beam                    |
 //! | [`widening`]    | walks that can go on with a wider beam                                     |
 //! | [`evidence`]    | what a beam shows about the hits that it lacks                             |
 //! | [`target`]      | widens a walk until it reaches a recall                                    |
@@ -30,7 +30,6 @@
 
 mod beyond;
 mod blind_spots;
-mod block_walk;
 mod blocks;
 mod build;
 mod calibrate;
@@ -38,12 +37,13 @@ mod checks;
 mod code_scan;
 mod distances;
 mod evidence;
+mod filtered_block_walk;
 mod index;
 mod layout;
 mod pool;
 mod quantizer;
+mod ranked_walk;
 mod rescore;
-mod screened_walk;
 mod search;
 mod target;
 mod tuning;
@@ -56,7 +56,7 @@ pub use build::{
     BuildProgress, GraphBuilder, HnswBuild, HnswParams, MergedIndex, build_bytes, build_hnsw,
 };
 pub use calibrate::calibrate_hnsw;
-pub use index::HnswIndex;
+pub use index::{DerivedBytes, HnswIndex};
 pub use layout::{HnswLayout, lay_out_fast};
 pub use target::HnswEffort;
 

@@ -161,6 +161,33 @@ pub(crate) fn greater<const N: usize>(a: &[f32; N], b: &[f32; N]) -> u32 {
     mask
 }
 
+/// Like [`greater`], for integers.
+#[inline(always)]
+pub(crate) fn greater_i16(a: &[i16; 32], b: &[i16; 32]) -> u32 {
+    let mut mask = 0;
+    #[cfg(target_arch = "x86_64")]
+    for first in [0, 16] {
+        use std::arch::x86_64::{
+            _mm_cmpgt_epi16, _mm_loadu_si128, _mm_movemask_epi8, _mm_packs_epi16,
+        };
+        // SAFETY: every x86-64 processor has SSE2, and both arrays have eight elements from each
+        // multiple of eight below 32.
+        let sixteen = unsafe {
+            let eight = |at: usize| {
+                let a = _mm_loadu_si128(a.as_ptr().add(at).cast());
+                _mm_cmpgt_epi16(a, _mm_loadu_si128(b.as_ptr().add(at).cast()))
+            };
+            _mm_movemask_epi8(_mm_packs_epi16(eight(first), eight(first + 8)))
+        };
+        mask |= sixteen.cast_unsigned() << first;
+    }
+    #[cfg(not(target_arch = "x86_64"))]
+    for (i, (a, b)) in a.iter().zip(b).enumerate() {
+        mask |= u32::from(a > b) << i;
+    }
+    mask
+}
+
 /// The positions of the set bits.
 #[inline(always)]
 pub(crate) fn ones(mut bits: u32) -> impl Iterator<Item = usize> {

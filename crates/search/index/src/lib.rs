@@ -59,13 +59,15 @@ pub use error::{BuildError, DamagedIndex};
 pub use estimates::{Estimate, Estimates, exact_distances};
 pub use flat::{BATCH_QUERIES, FlatCodes, flat_search, flat_search_batch};
 pub use hnsw::{
-    BuildProgress, GraphBuilder, HnswBuild, HnswEffort, HnswIndex, HnswLayout, HnswParams,
-    MergedIndex, build_bytes, build_hnsw, calibrate_hnsw, lay_out_fast,
+    BuildProgress, DerivedBytes, GraphBuilder, HnswBuild, HnswEffort, HnswIndex, HnswLayout,
+    HnswParams, MergedIndex, build_bytes, build_hnsw, calibrate_hnsw, lay_out_fast,
 };
 pub use ivf::{IvfIndex, IvfParams, IvfSearch, build_ivf, calibrate_ivf};
 pub use kernel::with_wide_vectors;
 pub use max_sim::ListQuery;
-pub use method::{Choice, Forced, ScanShape, is_too_small_for_index};
+pub use method::{
+    Choice, Forced, ScanShape, flat_codes_nanos, is_too_small_for_index, lists_nanos,
+};
 pub use ranges::{FileBlock, MissingBlocks, RangedFile, ReadError, read_unverified};
 pub use rtree::{RTreeIndex, build_rtree};
 pub use scalar::{RowLists, ScalarIndex, ScalarIndexKind, build_scalar};

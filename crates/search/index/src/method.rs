@@ -14,12 +14,9 @@ const INDEXED_ROWS_MIN: usize = 128;
 const EXACT_ROWS_PER_SLOT: usize = 4;
 /// Maximum beam width. In a wider beam, making room for a node takes longer than finding it.
 pub(crate) const WIDTH_MAX: usize = 8_192;
-/// Maximum number of hits of a ranked walk with a recall target. For more, screening is faster, and
-/// misses fewer of the last hits.
-const RANKED_LIMIT_MAX: usize = 40;
-/// For each hit beyond this number, a ranked walk with a fixed beam needs two slots.
+/// For each hit beyond this number, a filtered ranked walk with a fixed beam needs two slots.
 const HITS_RANKED_WELL: usize = 10;
-/// From this fixed beam width on, the other walks are faster than a ranked one of the same recall.
+/// From this fixed beam width on, a filtered walk over links is faster than a ranked one of the same recall.
 const RANKED_WIDTH_END: usize = 96;
 
 /// Comparing a vector, among others that are read in order.
@@ -40,7 +37,6 @@ const SIGN_QUERY: Price = Price(2_000.0, 4.0);
 const SIGN_SCAN: Price = Price(10_000.0, 10.0);
 /// One slot in the beam of each kind of walk.
 const RANKED_SLOT: Price = Price(600.0, 0.9);
-const SCREENED_SLOT: Price = Price(500.0, 0.9);
 const CODE_SLOT: Price = Price(450.0, 1.3);
 const VECTOR_SLOT: Price = Price(800.0, 8.0);
 /// The way from the entry of a graph to the query costs as much as this many slots.
@@ -59,6 +55,8 @@ const WIDENING: f64 = 1.25;
 const FILTERING: f64 = 1.3;
 /// About how many more vectors than hits are compared after a search by codes.
 const RESCORED_EXTRA: usize = 8;
+/// About how many vectors are compared for each hit of IVF lists.
+const RESCORED_PER_LIST_HIT: f64 = 4.0;
 
 /// Nanoseconds for one operation: a fixed part, and a part for each dimension.
 #[derive(Clone, Copy)]
@@ -79,7 +77,7 @@ pub(crate) enum GraphCodes {
     None,
     /// The 8-bit codes of the rows.
     Bytes,
-    /// Also the blocks of the fast layout, with the 1-bit codes of each row's neighbours.
+    /// Also blocks, with the 1-bit codes of each row's neighbours.
     Blocks,
 }
 
@@ -130,6 +128,21 @@ pub struct Choice {
 #[must_use]
 pub fn is_too_small_for_index(passing: usize, limit: usize) -> bool {
     passing < INDEXED_ROWS_MIN || limit >= passing / 2
+}
+
+/// The time of a search that ranks `lists` IVF lists and then scans `rows` of their rows, in nanoseconds.
+#[must_use]
+pub fn lists_nanos(dim: usize, lists: usize, rows: usize, limit: usize) -> u64 {
+    let estimates = lists as f64 * CODE.at(dim) + rows as f64 * SIGNS.at(bits_for(dim));
+    let rescored = RESCORED_PER_LIST_HIT * limit as f64 * SCATTERED_VECTOR.at(dim);
+    (SIGN_QUERY.at(dim) + estimates + rescored) as u64
+}
+
+/// The time of an exact scan that rules out most of `rows` rows by [their codes](crate::FlatCodes), in
+/// nanoseconds.
+#[must_use]
+pub fn flat_codes_nanos(dim: usize, rows: usize) -> u64 {
+    (CODE_QUERY.at(dim) + rows as f64 * CODE.at(dim)) as u64
 }
 
 /// All that decides how rows without an index are scanned.
@@ -218,22 +231,17 @@ impl SearchShape {
         match (self.codes, self.width) {
             (GraphCodes::NoGraph | GraphCodes::None, _) => SearchMethod::VectorWalk,
             (GraphCodes::Bytes, _) => SearchMethod::CodeWalk,
-            (GraphCodes::Blocks, BeamWidth::Expected(_)) if self.limit <= RANKED_LIMIT_MAX => {
-                SearchMethod::RankedWalk
-            }
-            (GraphCodes::Blocks, BeamWidth::Expected(_)) => SearchMethod::ScreenedWalk,
-            (GraphCodes::Blocks, BeamWidth::Fixed(width)) => {
+            (GraphCodes::Blocks, BeamWidth::Fixed(width)) if self.passing.is_some() => {
                 // The more hits, the closer together the last of them are, and the more of them are
                 // estimated too far.
                 let can_rank = width.saturating_add(HITS_RANKED_WELL) / 2 >= self.limit;
                 if can_rank && width < RANKED_WIDTH_END {
                     SearchMethod::RankedWalk
-                } else if self.passing.is_none() {
-                    SearchMethod::ScreenedWalk
                 } else {
                     SearchMethod::CodeWalk
                 }
             }
+            (GraphCodes::Blocks, _) => SearchMethod::RankedWalk,
         }
     }
 
@@ -250,7 +258,6 @@ impl SearchShape {
         let has_blocks = self.codes == GraphCodes::Blocks;
         match method {
             SearchMethod::RankedWalk => has_blocks,
-            SearchMethod::ScreenedWalk => has_blocks && !self.walks_among_passing_rows(),
             SearchMethod::CodeWalk | SearchMethod::CodeScan => has_codes,
             SearchMethod::VectorWalk => self.codes == GraphCodes::None,
             SearchMethod::SignScan => {
@@ -318,9 +325,7 @@ impl SearchShape {
             SearchMethod::ExactScan | SearchMethod::IvfLists | SearchMethod::VectorWalk => 0.0,
             SearchMethod::SignScan if self.codes == GraphCodes::NoGraph => self.of(SIGN_QUERY),
             SearchMethod::CodeWalk | SearchMethod::CodeScan => by_codes,
-            SearchMethod::RankedWalk | SearchMethod::ScreenedWalk | SearchMethod::SignScan => {
-                by_codes + self.of(SIGN_QUERY)
-            }
+            SearchMethod::RankedWalk | SearchMethod::SignScan => by_codes + self.of(SIGN_QUERY),
         }
     }
 
@@ -332,7 +337,6 @@ impl SearchShape {
         widening
             * self.of(match walk {
                 SearchMethod::RankedWalk => RANKED_SLOT,
-                SearchMethod::ScreenedWalk => SCREENED_SLOT,
                 SearchMethod::VectorWalk => VECTOR_SLOT,
                 _ => CODE_SLOT,
             })

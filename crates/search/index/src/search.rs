@@ -58,8 +58,6 @@ impl Eq for Neighbor {}
 pub enum SearchMethod {
     /// By a walk over the graph that ranks rows by their 1-bit codes.
     RankedWalk,
-    /// By a walk that screens rows by their 1-bit codes, and ranks them by their 8-bit codes.
-    ScreenedWalk,
     /// By a walk that compares 8-bit codes.
     CodeWalk,
     /// By a walk that compares vectors, in a graph without codes.
@@ -78,10 +76,7 @@ impl SearchMethod {
     /// Whether the method follows the links of a graph.
     #[must_use]
     pub fn is_walk(self) -> bool {
-        matches!(
-            self,
-            Self::RankedWalk | Self::ScreenedWalk | Self::CodeWalk | Self::VectorWalk
-        )
+        matches!(self, Self::RankedWalk | Self::CodeWalk | Self::VectorWalk)
     }
 }
 
@@ -167,6 +162,12 @@ pub trait MemorySource: std::fmt::Debug + Send + Sync {
     /// Reserves memory for optional data that speeds up later searches. Returns `None` unless
     /// memory is plentiful. Never blocks.
     fn reserve_spare(&self, bytes: u64, priority: SparePriority) -> Option<Box<dyn Send + Sync>>;
+
+    /// Like [`Self::reserve_spare`], for data that is too large for that. It must be freed by `recall`,
+    /// which is called once other work needs the memory. By default, nothing is lent.
+    fn lend(&self, _bytes: u64, _recall: Box<dyn FnOnce() + Send>) -> Option<Box<dyn Send + Sync>> {
+        None
+    }
 }
 
 /// How much optional data gains for the spare memory that it takes.
@@ -215,6 +216,21 @@ impl Cancel {
         Some(SpareMemory {
             _reservation: match self.memory() {
                 Some(source) => Some(source.reserve_spare(bytes as u64, priority)?),
+                None => None,
+            },
+        })
+    }
+
+    /// Like [`MemorySource::lend`]. Always succeeds if the work's memory is not limited.
+    #[must_use]
+    pub fn borrow_memory(
+        &self,
+        bytes: usize,
+        recall: impl FnOnce() + Send + 'static,
+    ) -> Option<SpareMemory> {
+        Some(SpareMemory {
+            _reservation: match self.memory() {
+                Some(source) => Some(source.lend(bytes as u64, Box::new(recall))?),
                 None => None,
             },
         })

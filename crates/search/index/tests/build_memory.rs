@@ -74,7 +74,7 @@ fn a_build_needs_about_what_it_says() {
         };
         let index = build.run(&data, None, &cancel).unwrap();
         let index = match layout {
-            HnswLayout::Compact => index,
+            HnswLayout::Compact | HnswLayout::Derived => index,
             HnswLayout::Fast => lay_out_fast(index, &data, &cancel).unwrap(),
         };
         let needed = (PEAK.load(Relaxed) - before) as u64;

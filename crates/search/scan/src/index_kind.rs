@@ -69,7 +69,11 @@ pub fn index_build(
             ef_construction,
             fast,
         } => Ok(Some(IndexBuild::Hnsw {
-            layout: HnswLayout::of(fast),
+            layout: if !fast && index.is_automatic() {
+                HnswLayout::Derived
+            } else {
+                HnswLayout::of(fast)
+            },
             metric: index
                 .metric
                 .ok_or_else(|| defect("a graph without a metric"))?

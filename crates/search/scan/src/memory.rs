@@ -33,6 +33,10 @@ impl MemorySource for Budget {
             self.0.try_reserve(MemoryKind::Sealed, bytes).ok()?,
         ))
     }
+
+    fn lend(&self, bytes: u64, recall: Box<dyn FnOnce() + Send>) -> Option<Box<dyn Send + Sync>> {
+        Some(Box::new(self.0.lend(bytes, recall)?))
+    }
 }
 
 /// Attaches the pool's memory budget to `cancel`, so that segments can reserve from it.

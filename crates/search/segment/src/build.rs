@@ -124,7 +124,7 @@ fn build_from(
             };
             let graph = graph.run(&data, column.rows(), cancel)?;
             let graph = match layout {
-                HnswLayout::Compact => graph,
+                HnswLayout::Compact | HnswLayout::Derived => graph,
                 HnswLayout::Fast => lay_out_fast(graph, &data, cancel)?,
             };
             calibrate_hnsw(graph, &data, cancel)?

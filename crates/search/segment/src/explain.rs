@@ -23,7 +23,8 @@ pub enum Method {
     Graph,
     /// A walk that ranks rows by their 1-bit codes.
     RankedWalk,
-    /// A walk that screens rows by their 1-bit codes, and ranks them by their 8-bit codes.
+    /// A walk that screens rows by their 1-bit codes, and ranks them by their 8-bit codes. Only nodes
+    /// of release 0.6.0 report it.
     ScreenedWalk,
     /// A walk that compares 8-bit codes.
     CodeWalk,
@@ -108,7 +109,6 @@ impl From<SearchMethod> for Method {
     fn from(method: SearchMethod) -> Self {
         match method {
             SearchMethod::RankedWalk => Self::RankedWalk,
-            SearchMethod::ScreenedWalk => Self::ScreenedWalk,
             SearchMethod::CodeWalk => Self::CodeWalk,
             SearchMethod::VectorWalk => Self::VectorWalk,
             SearchMethod::IvfLists => Self::IvfLists,

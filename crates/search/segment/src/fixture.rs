@@ -406,6 +406,16 @@ pub(crate) struct Spare {
     pub(crate) limit: AtomicU64,
     pub(crate) used: Arc<AtomicU64>,
     pub(crate) refusals: AtomicU64,
+    /// What recalls each loan so far.
+    pub(crate) recalls: parking_lot::Mutex<Vec<Recall>>,
+}
+
+pub(crate) struct Recall(pub(crate) Box<dyn FnOnce() + Send>);
+
+impl std::fmt::Debug for Recall {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Recall")
+    }
 }
 
 struct Reserved(Arc<AtomicU64>, u64);
@@ -428,6 +438,12 @@ impl MemorySource for Spare {
         }
         self.used.fetch_add(bytes, Relaxed);
         Some(Box::new(Reserved(Arc::clone(&self.used), bytes)))
+    }
+
+    fn lend(&self, bytes: u64, recall: Box<dyn FnOnce() + Send>) -> Option<Box<dyn Send + Sync>> {
+        let loan = self.reserve_spare(bytes, SparePriority::Low)?;
+        self.recalls.lock().push(Recall(recall));
+        Some(loan)
     }
 }
 

@@ -35,6 +35,7 @@ mod elements;
 mod expiry;
 mod filter_cache;
 mod filtering;
+mod graph;
 mod indexes;
 mod lookups;
 mod max_sim;

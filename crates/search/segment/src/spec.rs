@@ -109,6 +109,9 @@ pub struct SearchParams {
     pub exact: bool,
     /// Whether even the distant segments of a divided shard are searched.
     pub visits_all: bool,
+    /// Whether all replicas must find the same hits, now and later. A graph is then walked without the
+    /// blocks that a node may have derived for it.
+    pub is_repeatable: bool,
     /// Sparse: how rows are scored. For the metric BM25, with the average length of the texts; the
     /// values of a query are then the weights of its terms.
     pub scoring: SparseScoring,

@@ -417,6 +417,7 @@ fn search_to_wire(spec: &SearchSpec) -> Result<pb::SearchSpec, Failure> {
                 drop_ratio_search,
                 exact,
                 visits_all,
+                is_repeatable,
                 scoring,
                 minhash,
                 max_sim,
@@ -444,6 +445,7 @@ fn search_to_wire(spec: &SearchSpec) -> Result<pb::SearchSpec, Failure> {
         drop_ratio_search: *drop_ratio_search,
         exact: *exact,
         visits_all: *visits_all,
+        is_repeatable: *is_repeatable,
         ann_ratio: max_sim.ann_ratio,
         candidates: max_sim.candidates.map(|n| n as u64),
         minhash: minhash.map(|m| pb::MinHash {
@@ -487,6 +489,7 @@ fn search_from_wire(wire: pb::SearchSpec) -> Result<SearchSpec, Malformed> {
         drop_ratio_search,
         exact,
         visits_all,
+        is_repeatable,
         from,
         to,
         filter,
@@ -535,6 +538,7 @@ fn search_from_wire(wire: pb::SearchSpec) -> Result<SearchSpec, Malformed> {
             drop_ratio_search,
             exact,
             visits_all,
+            is_repeatable,
             max_sim: MaxSimParams {
                 ann_ratio,
                 candidates: candidates.map(|n| size("candidates", n)).transpose()?,

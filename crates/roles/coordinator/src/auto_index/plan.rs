@@ -1,6 +1,6 @@
 //! Divides the memory for indexes among collections and their segments. Does no I/O.
 //!
-//! Every index file can use IVF lists. Graphs may fill the memory, and fast layouts half of it. If
+//! Every index file can use IVF lists. Graphs may fill the memory. If
 //! memory is short, collections get equal shares, and pass on what they do not need. A file moves
 //! up a tier only if it would fit into less memory, so small changes cause no flapping. Shares depend
 //! on what collections need and not on what they have, so one choice never changes another.
@@ -18,17 +18,15 @@ const GRAPHS_DIVISOR: u64 = 8;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Tier {
     Lists,
-    Compact,
-    Fast,
+    Graph,
 }
 
 impl Tier {
-    const ALL: [Self; 3] = [Self::Lists, Self::Compact, Self::Fast];
+    const ALL: [Self; 2] = [Self::Lists, Self::Graph];
 
     pub(super) fn of(kind: &IndexKind) -> Option<Self> {
         let tier = match kind {
-            IndexKind::Hnsw { fast: true, .. } => Self::Fast,
-            IndexKind::Hnsw { .. } => Self::Compact,
+            IndexKind::Hnsw { .. } => Self::Graph,
             _ => Self::Lists,
         };
         kind.is_auto_choice().then_some(tier)
@@ -37,8 +35,7 @@ impl Tier {
     pub(super) fn kind(self) -> IndexKind {
         match self {
             Self::Lists => IndexKind::AUTO_LISTS,
-            Self::Compact => IndexKind::AUTO_COMPACT,
-            Self::Fast => IndexKind::AUTO_FAST,
+            Self::Graph => IndexKind::AUTO_COMPACT,
         }
     }
 }
@@ -51,6 +48,8 @@ pub(super) struct File {
     pub(super) dim: u64,
     /// The tier of the existing file. `None` if the file has to be built anyway.
     pub(super) has: Option<Tier>,
+    /// Whether the existing file has the fast layout, which an earlier release has chosen.
+    pub(super) has_blocks: bool,
     /// The tier that the file gets if there is enough memory.
     pub(super) highest: Tier,
 }
@@ -60,13 +59,13 @@ impl File {
     fn extra(&self, tier: Tier) -> u64 {
         let codes = self.dim.next_multiple_of(64);
         let lists = codes / 8 + 24;
+        // The 1-bit codes of 32 neighbours, with 12 more bytes for each.
+        let block = 4 * codes.max(256) + 32 * 12;
         let each = match tier {
             _ if tier > self.highest => 0,
             Tier::Lists => lists,
             // Links and 8-bit codes.
-            Tier::Compact => 120 + codes - lists,
-            // The 1-bit codes of 32 neighbours, with 12 more bytes for each.
-            Tier::Fast => 4 * codes.max(256) + 32 * 12,
+            Tier::Graph => 120 + codes - lists + u64::from(self.has_blocks) * block,
         };
         self.vectors * each
     }
@@ -74,15 +73,15 @@ impl File {
 
 /// The bytes that each tier adds to the indexes of a collection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Demand([u64; 3]);
+pub(super) struct Demand([u64; 2]);
 
 impl Demand {
     /// Sums the demand of `files`. `fixed` is the size in bytes of indexes whose kind the client
     /// chose.
     pub(super) fn of(files: &[File], fixed: u64) -> Self {
-        let [lists, compact, fast] =
+        let [lists, graphs] =
             Tier::ALL.map(|tier| files.iter().map(|it| it.extra(tier)).sum::<u64>());
-        Self([fixed + lists, compact, fast])
+        Self([fixed + lists, graphs])
     }
 }
 
@@ -121,46 +120,32 @@ impl Demands {
     pub(super) fn choose(&self, files: &[File], own: Demand, memory: u64) -> Vec<Tier> {
         let mut tiers = vec![Tier::Lists; files.len()];
         // Every large segment begins with lists, so graphs must be within reach in most of the memory.
-        for (below, tier, less) in [
-            (Tier::Lists, Tier::Compact, memory / 10 * 9),
-            (Tier::Compact, Tier::Fast, memory / 2),
-        ] {
-            let [to_keep, to_gain] = [memory, less].map(|memory| self.share(own, tier, memory));
-            let mut order: Vec<_> = files.iter().zip(&mut tiers).collect();
-            // Files that already have this tier come first. IVF lists suit the largest segments
-            // best.
-            order.sort_by_key(|(file, _)| (file.has < Some(tier), file.vectors));
-            let mut used = 0;
-            for (file, chosen) in order {
-                let limit = if file.has.unwrap_or(Tier::Compact) >= tier {
-                    to_keep
-                } else {
-                    to_gain
-                };
-                if *chosen == below && file.highest >= tier && used + file.extra(tier) <= limit {
-                    used += file.extra(tier);
-                    *chosen = tier;
-                }
+        let [to_keep, to_gain] = [memory, memory / 10 * 9].map(|memory| self.share(own, memory));
+        let mut order: Vec<_> = files.iter().zip(&mut tiers).collect();
+        // Files that already are graphs come first. IVF lists suit the largest segments best.
+        order.sort_by_key(|(file, _)| (file.has < Some(Tier::Graph), file.vectors));
+        let mut used = 0;
+        for (file, chosen) in order {
+            let limit = match file.has {
+                Some(Tier::Lists) => to_gain,
+                Some(Tier::Graph) | None => to_keep,
+            };
+            if file.highest == Tier::Graph && used + file.extra(Tier::Graph) <= limit {
+                used += file.extra(Tier::Graph);
+                *chosen = Tier::Graph;
             }
         }
         tiers
     }
 
-    /// The bytes that a collection may spend on a tier.
-    fn share(&self, own: Demand, tier: Tier, memory: u64) -> u64 {
-        let mut room = match tier {
-            Tier::Lists => u64::MAX,
-            Tier::Compact => memory
-                .saturating_sub(self.total.0[0])
-                .max(memory / GRAPHS_DIVISOR),
-            Tier::Fast => (memory / 2).saturating_sub(self.with_graphs()),
-        };
-        let own = own.0[tier as usize];
-        let total = self.total.0[tier as usize];
+    /// The bytes that a collection may spend on graphs.
+    fn share(&self, Demand([_, own]): Demand, memory: u64) -> u64 {
+        let Demand([lists, total]) = self.total;
+        let mut room = memory.saturating_sub(lists).max(memory / GRAPHS_DIVISOR);
         if total <= room || own <= room / self.each.len().max(1) as u64 {
             return own;
         }
-        let mut all: Vec<u64> = self.each.values().map(|it| it.0[tier as usize]).collect();
+        let mut all: Vec<u64> = self.each.values().map(|it| it.0[1]).collect();
         all.sort_unstable();
         for (served, demand) in all.iter().enumerate() {
             let equal = room / (all.len() - served) as u64;
@@ -176,17 +161,17 @@ impl Demands {
 #[cfg(test)]
 mod tests {
     use super::{
-        Tier::{Compact, Fast, Lists},
+        Tier::{Graph, Lists},
         *,
     };
 
-    /// A file of a million vectors: 120 MB with lists, 888 MB with a compact graph, and 4,344 MB
-    /// with a fast one.
+    /// A file of a million vectors: 120 MB with lists, and 888 MB with a graph.
     const MILLION: File = File {
         vectors: 1_000_000,
         dim: 768,
         has: None,
-        highest: Fast,
+        has_blocks: false,
+        highest: Graph,
     };
 
     /// Applies the chosen tiers, and checks that choosing again changes nothing.
@@ -207,16 +192,12 @@ mod tests {
         let mut demands = Demands::default();
         let mut files = [MILLION; 2];
         for (megabytes, expected) in [
-            (35_000, [Fast, Fast]),
-            (18_000, [Fast, Fast]),
-            (17_000, [Fast, Compact]),
-            (34_000, [Fast, Compact]),
-            (1_800, [Compact, Compact]),
-            (1_700, [Compact, Lists]),
+            (1_800, [Graph, Graph]),
+            (1_700, [Graph, Lists]),
             (1_000, [Lists, Lists]),
             (1_100, [Lists, Lists]),
-            (1_900, [Compact, Lists]),
-            (2_000, [Compact, Compact]),
+            (1_900, [Graph, Lists]),
+            (2_000, [Graph, Graph]),
         ] {
             assert_eq!(
                 settle(&mut demands, 1, &mut files, megabytes),
@@ -231,11 +212,11 @@ mod tests {
         let mut demands = Demands::default();
         let mut large = [MILLION; 3];
         let mut small = [MILLION];
-        assert_eq!(settle(&mut demands, 1, &mut large, 3_000), [Compact; 3]);
-        assert_eq!(settle(&mut demands, 2, &mut small, 3_000), [Compact]);
+        assert_eq!(settle(&mut demands, 1, &mut large, 3_000), [Graph; 3]);
+        assert_eq!(settle(&mut demands, 2, &mut small, 3_000), [Graph]);
         assert_eq!(
             settle(&mut demands, 1, &mut large, 3_000),
-            [Compact, Compact, Lists]
+            [Graph, Graph, Lists]
         );
         demands.retain(|id| id == CollectionId(2));
         assert_eq!(demands.with_graphs(), 888_000_000);

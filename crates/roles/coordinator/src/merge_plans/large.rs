@@ -12,10 +12,13 @@ use holdfast_storage::{Manifest, SegmentEntry, store::OBJECT_BYTES_MAX};
 use holdfast_types::{FieldId, FileRole, SegmentId};
 
 use super::{Limits, Mode, SOURCES_MAX, fraction, is_unfinished, live_bytes, sectors};
-use crate::Options;
+use crate::{Options, refinement};
 
 /// A segment whose [`size`] is at least this counts as full.
 pub(super) const FULL: f64 = 0.5;
+
+/// A refinement rewrites a segment only together with others that have its rows divided by this.
+const REFINED_DIVISOR: u64 = 16;
 
 /// The intended result of merging full segments.
 #[derive(Clone, Debug)]
@@ -58,12 +61,7 @@ pub(crate) fn plan(
     let mut partitions: BTreeMap<_, BTreeMap<SegmentId, Group<'_>>> = BTreeMap::new();
     for entry in &manifest.segments {
         let counts = is_forced || entry.clustering_run.is_some() || is_full(entry, options, limits);
-        if counts
-            && !sectors::is_placed(entry, limits)
-            && !entry.is_mixed()
-            && entry.live_rows() > 0
-            && !busy.contains(&entry.id)
-        {
+        if counts && is_free(entry, limits, busy) {
             let runs = partitions
                 .entry((entry.partition, sectors::owner(entry, options, limits)))
                 .or_default();
@@ -107,19 +105,82 @@ pub(crate) fn plan(
                 group.runs >= options.small_segments_min || (group.runs > 1 && is_complete)
             };
             if is_worthwhile {
-                jobs.push(CompactionJob {
-                    shard: manifest.shard,
-                    sources: group.segments.iter().map(|s| s.id).collect(),
-                    drop_deleted_before: limits.drop_deleted_before,
-                    expired_before: limits.expired_before,
-                    parts,
-                    retires_sources: limits.is_churning,
-                    division: None,
-                });
+                jobs.push(job(manifest, &group.segments, parts, limits));
             }
         }
     }
     jobs
+}
+
+/// Plans the merges of a shard that is [refined](crate::refinement). Each graph costs every search a walk
+/// of its own, so these also merge segments of very different sizes.
+pub(crate) fn plan_refinement(
+    manifest: &Manifest,
+    options: &Options,
+    limits: Limits,
+    goal: &Goal,
+    busy: &HashSet<SegmentId>,
+) -> Vec<CompactionJob> {
+    if !matches!(goal, Goal::OneSegment { .. }) {
+        return Vec::new();
+    }
+    let mut partitions: BTreeMap<_, Vec<&SegmentEntry>> = BTreeMap::new();
+    for entry in manifest
+        .segments
+        .iter()
+        .filter(|it| is_free(it, limits, busy))
+    {
+        let owner = sectors::owner(entry, options, limits);
+        let segments = partitions.entry((entry.partition, owner));
+        segments.or_default().push(entry);
+    }
+    let mut jobs = Vec::new();
+    for mut segments in partitions.into_values() {
+        segments.sort_by_key(|it| (it.rows, it.id));
+        let mut fill = 0.0;
+        segments.retain(|entry| {
+            fill += goal.fill(entry, options, Mode::Automatic);
+            fill <= 1.0
+        });
+        // The largest segment stays as it is if the others are too small to be worth rewriting it.
+        while let Some((largest, others)) = segments.split_last() {
+            let other_rows: u64 = others.iter().map(|it| it.live_rows()).sum();
+            if other_rows + largest.live_rows() < refinement::ROWS_MIN {
+                break;
+            }
+            if other_rows > largest.rows / REFINED_DIVISOR {
+                jobs.push(job(manifest, &segments, 1, limits));
+                break;
+            }
+            segments.pop();
+        }
+    }
+    jobs
+}
+
+/// Whether a segment can be merged with the others of its partition.
+fn is_free(entry: &SegmentEntry, limits: Limits, busy: &HashSet<SegmentId>) -> bool {
+    !sectors::is_placed(entry, limits)
+        && !entry.is_mixed()
+        && entry.live_rows() > 0
+        && !busy.contains(&entry.id)
+}
+
+fn job(
+    manifest: &Manifest,
+    sources: &[&SegmentEntry],
+    parts: u32,
+    limits: Limits,
+) -> CompactionJob {
+    CompactionJob {
+        shard: manifest.shard,
+        sources: sources.iter().map(|it| it.id).collect(),
+        drop_deleted_before: limits.drop_deleted_before,
+        expired_before: limits.expired_before,
+        parts,
+        retires_sources: limits.is_churning,
+        division: None,
+    }
 }
 
 /// Whether a segment is too large to take part in merges of small segments.

@@ -134,11 +134,34 @@ async fn lists_that_were_kept_spare_similar_segments_the_attempt() {
 }
 
 #[tokio::test]
-async fn the_fast_layout_follows_the_lists_directly_and_only_with_many_dimensions() {
-    for (dim, kind) in [(383, IndexKind::AUTO_COMPACT), (384, IndexKind::AUTO_FAST)] {
-        let w = world(dim).await;
-        assert_eq!(w.later_builds(&[(50_000, LISTS)]).await, [(0, kind)]);
-    }
+async fn the_fast_layout_is_never_chosen_and_stays_where_it_is() {
+    let w = world(768).await;
+    w.service.load(&whole()).await.unwrap();
+    let segments = [(50_000, LISTS), (500_000, Some(IndexKind::AUTO_FAST))];
+    assert_eq!(
+        w.later_builds(&segments).await,
+        [(0, IndexKind::AUTO_COMPACT)]
+    );
+}
+
+#[tokio::test]
+async fn a_large_graph_gets_denser_once_its_collection_is_searched_and_its_shard_rests() {
+    let w = world(128).await;
+    w.service.load(&whole()).await.unwrap();
+    let dense = IndexKind::AUTO_DENSE;
+    let one = [(50_000, COMPACT)];
+    assert_eq!(w.later_builds(&one).await, [], "it is not searched");
+    let store = &w.service.parts.store;
+    store.put_recall_samples(w.c().id, 1, b"").await.unwrap();
+    w.clock.advance(DELAY);
+    assert_eq!(w.later_builds(&one).await, [(0, dense.clone())]);
+
+    assert_eq!(w.later_builds(&[(50_000, Some(dense))]).await, []);
+    assert_eq!(w.later_builds(&[(49_999, COMPACT)]).await, []);
+    let two = [(900_000, COMPACT), (80_000, COMPACT)];
+    assert_eq!(w.later_builds(&two).await, [], "they are merged first");
+    w.set_unflushed(20_000);
+    assert_eq!(w.later_builds(&one).await, [], "rows are on their way");
 }
 
 #[tokio::test]

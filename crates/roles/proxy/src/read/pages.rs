@@ -6,7 +6,8 @@
 //! share one search, so the number of searches grows with the logarithm of the page's number.
 //!
 //! Each of those searches must give the same hits every time. So the first page is repeated with the
-//! effort that it had, and the further searches always have the calibrated one.
+//! effort that it had. The further searches always have the calibrated one, and use nothing that only some
+//! replicas have derived.
 
 use holdfast_node_api::read::HitLists;
 use holdfast_types::Failure;
@@ -54,6 +55,7 @@ pub(super) async fn hits(proxy: &Proxy, view: &View, search: &Search) -> Result<
     // First pages with several efforts have shown more rows than fit on one.
     let first_ends: Vec<usize> = pages.iter().map(|it| it.len().max(limit)).collect();
     step.page = PageSearch::Further;
+    step.plan.params.is_repeatable = true;
     let mut is_complete = false;
     while !is_complete && step.plan.limit < hits_max {
         let growth = if step.plan.limit < FEW_HITS { 4 } else { 2 };

@@ -45,7 +45,7 @@ use self::{
     class::{Effort, Labels},
     controller::Answer,
     model::Model,
-    recent::Recent,
+    recent::{FirstPage, Recent},
     sampling::{Chosen, Sampler},
     state::ClassState,
     traits::Centre,
@@ -135,17 +135,21 @@ pub(super) async fn search(
         let answers = judge(&model, centre.as_deref(), spec, &hashes, &found);
         efforts = answers.iter().map(|it| it.verdict.effort).collect();
         let harder = efforts.iter().copied().enumerate();
-        let harder: Vec<_> = harder.filter(|it| it.1 != start).collect();
+        let mut harder: Vec<_> = harder.filter(|it| it.1 != start).collect();
         if !harder.is_empty() {
-            for (at, hits) in Box::pin(search_with(proxy, view, class, spec, harder)).await? {
+            for (at, hits) in Box::pin(search_with(proxy, view, class, spec, &mut harder)).await? {
                 found[at] = hits;
             }
         }
         sample(proxy, view, &state, spec, answers, &found, started);
     }
     if class.has_traits() {
-        let queries = hashes.into_iter().zip(efforts.iter().copied());
-        proxy.recall.recent.add(queries, started);
+        let pages = (0..found.len()).map(|at| FirstPage {
+            query: hashes[at],
+            effort: efforts[at],
+            rows: recent::hash_of_rows(&found[at]),
+        });
+        proxy.recall.recent.add(Vec::from_iter(pages), started);
     }
     let highest = efforts.iter().max().filter(|_| !class.labels.is_fixed);
     Ok(Watched {
@@ -173,16 +177,28 @@ pub(super) async fn repeat_first_page(
     let mut repeated = Vec::new();
     let mut unknown = Vec::new();
     for (at, &hash) in hashes.iter().enumerate() {
-        let efforts = known.range((hash, Effort::LOWEST)..);
         let before = repeated.len();
-        repeated.extend(efforts.take_while(|it| it.0 == hash).map(|it| (at, it.1)));
+        repeated.extend(FirstPage::all_of(hash, &known).map(|it| (at, it.effort)));
         if repeated.len() == before {
             unknown.push(at);
         }
     }
+    repeated.dedup();
     let highest = repeated.iter().map(|it| it.1).max();
     let mut effort = highest.map(|it| it.level().exp2());
-    let mut lists = search_with(proxy, view, class, spec, repeated).await?;
+    let mut lists = search_with(proxy, view, class, spec, &mut repeated).await?;
+    // A page with other rows may be from before a node had derived the blocks of its graphs.
+    let differs = |&(&(at, effort), (_, hits)): &(&(usize, Effort), &(usize, Vec<Hit>))| {
+        let same = [recent::hash_of_rows(hits), FirstPage::UNKNOWN_ROWS];
+        FirstPage::all_of(hashes[at], &known)
+            .any(|it| it.effort == effort && !same.contains(&it.rows))
+    };
+    let mut differing = Vec::from_iter(repeated.iter().zip(&lists).filter(differs).map(|it| *it.0));
+    if !differing.is_empty() {
+        let mut without_blocks = spec.clone();
+        without_blocks.params.is_repeatable = true;
+        lists.extend(search_with(proxy, view, class, &without_blocks, &mut differing).await?);
+    }
     if !unknown.is_empty() {
         // The proxy that answered may have been restarted. Its stored samples give the same effort.
         proxy.recall.state(class, now).load(proxy, &view.meta).await;
@@ -273,13 +289,14 @@ fn sample(
     }
 }
 
-/// Searches for the queries at these positions, each with its effort. Returns the positions with their hits.
+/// Searches for the queries at these positions, each with its effort. Sorts them by their efforts, and
+/// returns the positions with their hits in that order.
 async fn search_with(
     proxy: &Proxy,
     view: &View,
     class: Class,
     spec: &SearchSpec,
-    mut queries: Vec<(usize, Effort)>,
+    queries: &mut [(usize, Effort)],
 ) -> Result<Vec<(usize, Vec<Hit>)>, Failure> {
     queries.sort_by_key(|it| it.1);
     let searches = queries.chunk_by(|a, b| a.1 == b.1).map(|alike| {

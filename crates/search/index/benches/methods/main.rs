@@ -24,9 +24,8 @@ const QUERIES_PER_TURN: usize = 8;
 const TRIES: usize = 3;
 /// A method that costs this many times as much as the best gets no further turn.
 const HOPELESS: f64 = 4.0;
-const METHODS: [SearchMethod; 6] = [
+const METHODS: [SearchMethod; 5] = [
     SearchMethod::RankedWalk,
-    SearchMethod::ScreenedWalk,
     SearchMethod::CodeWalk,
     SearchMethod::SignScan,
     SearchMethod::CodeScan,

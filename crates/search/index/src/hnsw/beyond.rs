@@ -95,7 +95,7 @@ impl Search<'_> {
     ) -> Result<Option<usize>, Cancelled> {
         let shape = self.shape(0);
         let method = match shape.codes {
-            GraphCodes::Blocks => SearchMethod::ScreenedWalk,
+            GraphCodes::Blocks => SearchMethod::RankedWalk,
             _ => SearchMethod::CodeWalk,
         };
         // This way takes two walks, but a scan of a range also costs at least twice as much as others.

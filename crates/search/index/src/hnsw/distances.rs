@@ -2,13 +2,15 @@
 
 use std::cell::Cell;
 
-use super::{index::HnswIndex, quantizer::QuantizedQuery, walk::NodeDistance};
+use super::{blocks::Records, index::HnswIndex, quantizer::QuantizedQuery, walk::NodeDistance};
 use crate::{file::Section, kernel::prefetch};
 
 pub(super) struct CodeDistances<'a> {
     pub(super) query: QuantizedQuery,
     codes: &'a [u8],
     addends: Option<&'a [f32]>,
+    /// Another copy of the codes, which a walk over derived blocks reads anyway.
+    records: Option<&'a Records>,
     count: &'a Cell<u64>,
 }
 
@@ -23,8 +25,17 @@ impl<'a> CodeDistances<'a> {
             query,
             codes: codes.codes.get(),
             addends: codes.addends.as_ref().map(Section::get),
+            records: index.records(),
             count,
         })
+    }
+
+    /// The same distances for a scan, which is faster if the codes lie next to each other.
+    pub(super) fn in_order(self) -> Self {
+        Self {
+            records: None,
+            ..self
+        }
     }
 }
 
@@ -33,6 +44,10 @@ impl NodeDistance for CodeDistances<'_> {
     fn distance(&self, node: u32) -> f32 {
         self.count.update(|count| count + 1);
         let stride = self.query.stride();
+        if let Some(records) = self.records {
+            let (codes, addend) = records.codes(node, stride);
+            return self.query.distance(codes, addend);
+        }
         let at = node as usize * stride;
         let addend = self.addends.map_or(0.0, |a| a[node as usize]);
         self.query.distance(&self.codes[at..at + stride], addend)
@@ -41,6 +56,9 @@ impl NodeDistance for CodeDistances<'_> {
     #[inline(always)]
     fn prefetch(&self, node: u32) {
         let stride = self.query.stride();
+        if let Some(records) = self.records {
+            return prefetch(records.head(node, stride));
+        }
         let at = node as usize * stride;
         prefetch(&self.codes[at..at + stride]);
         if let Some(addends) = self.addends {

@@ -6,7 +6,10 @@
 
 use holdfast_types::Metric;
 
-use super::{index::HnswIndex, walk::Candidate};
+use super::{
+    index::{Codes, HnswIndex},
+    walk::Candidate,
+};
 use crate::{
     calibration::{Evidence, JUDGED},
     kernel::{floats, prefetch, with_wide_vectors},
@@ -23,8 +26,8 @@ const WORDS_PER_NODE: usize = 4;
 pub(super) struct Judge<'a> {
     index: &'a HnswIndex,
     query_length: f32,
-    /// Nodes with their squared distances from the query and from their neighbours.
-    measured: Vec<(u32, [f32; 2])>,
+    /// The hits so far, unless the index has records, which say the same.
+    measured: Vec<(u32, Surroundings)>,
     in_beam: Vec<u64>,
     width: usize,
     remoteness: f32,
@@ -35,7 +38,7 @@ impl<'a> Judge<'a> {
         Self {
             index,
             query_length: floats::dot(query, query).sqrt(),
-            measured: Vec::with_capacity(2 * JUDGED),
+            measured: Vec::new(),
             in_beam: Vec::new(),
             width: 1,
             remoteness: 1.0,
@@ -46,7 +49,7 @@ impl<'a> Judge<'a> {
     pub(super) fn look_at(&mut self, beam: &[Candidate]) {
         let nearest = &beam[..JUDGED.min(beam.len())];
         for hit in nearest {
-            prefetch(self.index.base().of(hit.node as usize));
+            prefetch(self.links(hit.node));
         }
         self.width = beam.len().max(1);
         self.in_beam.clear();
@@ -55,27 +58,8 @@ impl<'a> Judge<'a> {
             let (word, bit) = self.place(candidate.node);
             self.in_beam[word] |= bit;
         }
-        let mut from_query = 0.0;
-        let mut from_links = 0.0;
-        for &hit in nearest {
-            let known = self
-                .measured
-                .iter()
-                .find(|it| it.0 == hit.node)
-                .map(|it| it.1);
-            let squares = known.unwrap_or_else(|| {
-                let squares = with_wide_vectors(
-                    #[inline(always)]
-                    || self.measure(hit),
-                );
-                self.measured.push((hit.node, squares));
-                squares
-            });
-            from_query += squares[0];
-            from_links += squares[1];
-        }
         // The distance to copies of the query may round to zero, so keep the ratio positive.
-        self.remoteness = (from_query / from_links).max(1e-3);
+        self.remoteness = self.remoteness(nearest).max(1e-3);
     }
 
     /// The evidence for the first `limit` of `hits`, which are in the last beam.
@@ -85,15 +69,14 @@ impl<'a> Judge<'a> {
             .iter()
             .step_by(hits.len().div_ceil(HITS_COUNTED).max(1));
         let count = counted.len();
-        let links = counted.flat_map(|hit| self.index.base().of(hit.node as usize));
-        let inside = links
-            .map(|&to| self.place(to))
-            .filter(|&(word, bit)| self.in_beam[word] & bit != 0);
-        Evidence::new(
-            self.width,
-            inside.count() as f32 / count as f32,
-            self.remoteness,
-        )
+        let mut inside = 0;
+        for hit in counted {
+            for &to in self.links(hit.node) {
+                let (word, bit) = self.place(to);
+                inside += u32::from(self.in_beam[word] & bit != 0);
+            }
+        }
+        Evidence::new(self.width, inside as f32 / count as f32, self.remoteness)
     }
 
     #[inline(always)]
@@ -102,36 +85,114 @@ impl<'a> Judge<'a> {
         (at as usize / 64, 1 << (at % 64))
     }
 
-    /// The squared distances of a node from the query and from its neighbours; for inner products, those
-    /// between their directions. Without codes all queries count as equally remote.
     #[inline(always)]
-    fn measure(&self, Candidate { distance, node }: Candidate) -> [f32; 2] {
-        let metric = self.index.metric();
-        let links = self.index.base().of(node as usize);
-        let Some(codes) = self.index.codes().filter(|_| !links.is_empty()) else {
-            return [0.0; 2];
+    fn links(&self, node: u32) -> &'a [u32] {
+        match self.index.records() {
+            Some(records) => records.links(node),
+            None => self.index.base().of(node as usize),
+        }
+    }
+
+    /// Measures the surroundings of those `hits` that are new.
+    fn measure(&mut self, hits: &[Candidate], codes: &Codes) {
+        let is_new = |hit: &&Candidate| self.measured.iter().all(|it| it.0 != hit.node);
+        let mut new = [0; JUDGED];
+        let count = (new.iter_mut().zip(hits.iter().filter(is_new)))
+            .map(|(node, hit)| *node = hit.node)
+            .count();
+        // The codes for all hits are fetched together.
+        for &node in &new[..count] {
+            measured_links(self.links(node)).for_each(|to| prefetch(codes.of(to)));
+        }
+        let measure = |&node| (node, Surroundings::measure(self.index, codes, node));
+        self.measured.extend(new[..count].iter().map(measure));
+    }
+
+    /// The squared distances of `hits` from the query, divided by those from their neighbours; for inner
+    /// products, those between their directions. Without codes all queries count as equally remote.
+    fn remoteness(&mut self, hits: &[Candidate]) -> f32 {
+        let Some(codes) = self.index.codes() else {
+            return f32::NAN;
         };
-        let row = |node: u32| &codes.codes.get()[node as usize * codes.stride..][..codes.stride];
-        let others: [&[u8]; LINKS_MEASURED] =
-            std::array::from_fn(|i| row(links[(2 * i + 1) * links.len() / (2 * LINKS_MEASURED)]));
-        others.into_iter().for_each(prefetch);
-        let own = dot(row(node), row(node));
-        let mut sum = 0.0;
-        for other in others {
-            let product = dot(row(node), other);
-            let square = dot(other, other);
-            sum += match metric {
-                Metric::Ip => 2.0 - 2.0 * product / (own * square).sqrt().max(1.0),
-                _ => (own + square - 2.0 * product) * codes.scale * codes.scale,
+        let records = self.index.records();
+        if records.is_none() {
+            self.measure(hits, codes);
+        }
+        let mut from_query = 0.0;
+        let mut from_links = 0.0;
+        for &Candidate { distance, node } in hits {
+            let measured = || self.measured.iter().find(|it| it.0 == node).map(|it| it.1);
+            let known = records.map(|it| it.surroundings(node)).or_else(measured);
+            let Some(surroundings) = known.filter(|_| !self.links(node).is_empty()) else {
+                continue;
+            };
+            from_links += surroundings.link_square;
+            from_query += match self.index.metric() {
+                Metric::L2 => distance,
+                Metric::Cosine => 2.0 + 2.0 * distance,
+                _ => {
+                    let length = codes.scale * surroundings.code_square.sqrt().max(1.0);
+                    2.0 + 2.0 * distance / (self.query_length * length)
+                }
             };
         }
-        let from_query = match metric {
-            Metric::L2 => distance,
-            Metric::Cosine => 2.0 + 2.0 * distance,
-            _ => 2.0 + 2.0 * distance / (self.query_length * codes.scale * own.sqrt().max(1.0)),
-        };
-        [from_query, sum / LINKS_MEASURED as f32]
+        from_query / from_links
     }
+}
+
+/// What the remoteness of a query needs to know about one of its hits.
+#[derive(Clone, Copy)]
+pub(super) struct Surroundings {
+    /// The mean squared distance from the node to its neighbours; for inner products, that between
+    /// their directions.
+    pub(super) link_square: f32,
+    /// The squared length of the node's codes. Only for inner products.
+    pub(super) code_square: f32,
+}
+
+impl Surroundings {
+    pub(super) fn measure(index: &HnswIndex, codes: &Codes, node: u32) -> Self {
+        with_wide_vectors(
+            #[inline(always)]
+            || {
+                let own = codes.of(node);
+                let is_inner_product = index.metric() == Metric::Ip;
+                let code_square = if is_inner_product { dot(own, own) } else { 0.0 };
+                let mut sum = 0.0;
+                for to in measured_links(index.base().of(node as usize)) {
+                    let other = codes.of(to);
+                    sum += if is_inner_product {
+                        let lengths = (code_square * dot(other, other)).sqrt().max(1.0);
+                        2.0 - 2.0 * dot(own, other) / lengths
+                    } else {
+                        squared_distance(own, other) * codes.scale * codes.scale
+                    };
+                }
+                Self {
+                    link_square: sum / LINKS_MEASURED as f32,
+                    code_square,
+                }
+            },
+        )
+    }
+}
+
+/// The links whose length is measured, which are spread evenly over all.
+#[inline(always)]
+fn measured_links(links: &[u32]) -> impl Iterator<Item = u32> {
+    let position = |i| (2 * i + 1) * links.len() / (2 * LINKS_MEASURED);
+    (0..LINKS_MEASURED).filter_map(move |i| links.get(position(i)).copied())
+}
+
+/// The squared distance between two rows of stored codes.
+#[inline(always)]
+fn squared_distance(a: &[u8], b: &[u8]) -> f32 {
+    let mut sum = 0_i32;
+    for (&a, &b) in a.iter().zip(b) {
+        let difference = i32::from(i16::from(a).wrapping_sub(i16::from(b)));
+        sum = sum.wrapping_add(difference.wrapping_mul(difference));
+    }
+    sum.cast_unsigned() as f32
 }
 
 /// The inner product of two rows of stored codes.

@@ -1,62 +1,35 @@
-//! Walks over blocks of neighbours, by estimated distances.
+//! A walk over blocks whose beam has a fixed width, and holds only the nodes that pass a filter.
 
-use std::{cell::Cell, cmp::Reverse, collections::BinaryHeap};
+use std::{cmp::Reverse, collections::BinaryHeap};
 
 use super::{
-    blocks::Blocks,
+    blocks::{Blocks, EstimateQuery},
     pool::Pool,
     visited::Visited,
     walk::{Candidate, NodeDistance, NodeFilter},
 };
 use crate::{
     kernel::{
-        lookup::{Bounds, LookupQuery, ROWS},
-        ones, prefetch, prefetch_line,
+        lookup::{Bounds, ROWS},
+        ones, prefetch,
     },
     search::{Cancel, Cancelled},
 };
 
-/// A query that is prepared for estimating distances from 1-bit codes.
-pub(super) struct EstimateQuery {
-    pub(super) lookup: LookupQuery,
-    /// Estimates are this many times as large as distances.
-    pub(super) scale: f32,
-    /// Number of estimates so far.
-    pub(super) estimates: Cell<u64>,
-}
-
-/// Returns the beam width at which a walk over blocks has the same recall as the compact layout at
-/// `ef`. It is wider, because estimates are less precise than 8-bit distances.
-pub(super) fn width_for(ef: usize) -> usize {
-    ef + ef / 2
-}
-
-/// The nodes that a walk can expand.
-pub(super) trait Frontier {
-    /// Returns the cutoff: only nodes with a smaller estimate can still be expanded.
-    fn farthest(&self) -> f32;
-    /// Adds a node that is not in `visited`, with its estimate.
-    fn insert(&mut self, candidate: Candidate, visited: &mut Visited);
-    /// Removes the nearest node that is worth expanding. By then it is in `visited`.
-    fn choose(&mut self, visited: &mut Visited) -> Option<u32>;
-    /// Whether the caller wants this node, which is being expanded.
-    fn wants(&self, node: u32) -> bool;
-}
-
-/// The wanted nodes that a walk from `start` expands, nearest first. `None` after `budget`
+/// The passing nodes that a walk from `start` expands, nearest first. `None` after `budget`
 /// expansions.
 ///
 /// A node's own distance is computed when it is expanded. All other distances are estimates.
 pub(super) fn walk_blocks<D: NodeDistance>(
     blocks: Blocks<'_>,
     start: u32,
-    mut frontier: impl Frontier,
+    mut frontier: PassingPool<impl Fn(u32) -> bool, impl Fn(u32)>,
     budget: usize,
     query: &EstimateQuery,
     distance: &D,
     cancel: &Cancel,
 ) -> Result<Option<Vec<Candidate>>, Cancelled> {
-    let mut visited = Visited::take(blocks.offsets.len() - 1);
+    let mut visited = Visited::take(blocks.nodes());
     let mut found: Vec<Candidate> = Vec::with_capacity(64);
     let mut estimates = [0.0; ROWS];
     visited.insert(start);
@@ -64,13 +37,13 @@ pub(super) fn walk_blocks<D: NodeDistance>(
     // before the neighbours of the first are known, which costs few additional expansions.
     let mut chosen = Some(start);
     let mut expanded = 0;
-    while let Some(node) = chosen.or_else(|| frontier.choose(&mut visited)) {
+    while let Some(node) = chosen.or_else(|| frontier.choose()) {
         cancel.check()?;
         expanded += 1;
         if expanded > budget {
             return Ok(None);
         }
-        chosen = frontier.choose(&mut visited);
+        chosen = frontier.choose();
         if let Some(next) = chosen {
             distance.prefetch(next);
             prefetch(blocks.of(next));
@@ -93,7 +66,7 @@ pub(super) fn walk_blocks<D: NodeDistance>(
             for i in ones(visited.unvisited(nodes, nearer)) {
                 let distance = estimates[i];
                 let node = nodes[i];
-                prefetch_line(&blocks.offsets[node as usize]);
+                blocks.prefetch_offset(node);
                 frontier.insert(Candidate { distance, node }, &mut visited);
             }
         }
@@ -102,60 +75,7 @@ pub(super) fn walk_blocks<D: NodeDistance>(
     Ok(Some(found))
 }
 
-/// The frontier of a walk without a filter: the nearest estimates so far.
-///
-/// A node has an estimate from each expanded node that links to it, and the smallest one counts. So
-/// one estimate that is too large does not lose a hit. The others take slots in the pool too, which
-/// ends a walk sooner if it keeps meeting the same nodes.
-pub(super) struct NearestPool {
-    pool: Pool,
-    /// How many more duplicate entries of nodes may keep their slots in the pool.
-    repeats: usize,
-}
-
-impl NearestPool {
-    /// Creates a pool with the same recall as a walk over links with beam width `ef`. Duplicate
-    /// entries may take a third of `ef`.
-    pub(super) fn new(ef: usize) -> Self {
-        Self {
-            pool: Pool::new(width_for(ef)),
-            repeats: ef / 3,
-        }
-    }
-}
-
-impl Frontier for NearestPool {
-    #[inline(always)]
-    fn farthest(&self) -> f32 {
-        self.pool.farthest()
-    }
-
-    #[inline(always)]
-    fn insert(&mut self, candidate: Candidate, _visited: &mut Visited) {
-        self.pool.insert(candidate);
-    }
-
-    #[inline(always)]
-    fn choose(&mut self, visited: &mut Visited) -> Option<u32> {
-        loop {
-            let node = self.pool.choose()?;
-            if visited.insert(node) {
-                return Some(node);
-            }
-            match self.repeats.checked_sub(1) {
-                Some(left) => self.repeats = left,
-                None => self.pool.remove_chosen(),
-            }
-        }
-    }
-
-    #[inline(always)]
-    fn wants(&self, _node: u32) -> bool {
-        true
-    }
-}
-
-/// The frontier of a filtered walk.
+/// The nodes that a walk can expand.
 ///
 /// Without nodes that do not pass, the graph would be disconnected. But most passing nodes are also
 /// linked from other passing ones, so few detours are needed. With `detour` at a third of `width`,
@@ -178,14 +98,14 @@ impl<P: Fn(u32) -> bool, E: Fn(u32)> PassingPool<P, E> {
             others: BinaryHeap::with_capacity(4 * width),
         }
     }
-}
 
-impl<P: Fn(u32) -> bool, E: Fn(u32)> Frontier for PassingPool<P, E> {
+    /// Returns the cutoff: only nodes with a smaller estimate can still be expanded.
     #[inline(always)]
     fn farthest(&self) -> f32 {
         self.passing.farthest()
     }
 
+    /// Adds a node that is not in `visited`, with its estimate.
     #[inline(always)]
     fn insert(&mut self, candidate: Candidate, visited: &mut Visited) {
         if (self.filter.passes)(candidate.node) {
@@ -199,8 +119,9 @@ impl<P: Fn(u32) -> bool, E: Fn(u32)> Frontier for PassingPool<P, E> {
         }
     }
 
+    /// Removes the nearest node that is worth expanding.
     #[inline(always)]
-    fn choose(&mut self, _visited: &mut Visited) -> Option<u32> {
+    fn choose(&mut self) -> Option<u32> {
         let passing = self.passing.peek().map_or(f32::INFINITY, |c| c.distance);
         let limit = passing.min(self.passing.distance_at(self.detour - 1));
         match self.others.peek() {
@@ -209,6 +130,7 @@ impl<P: Fn(u32) -> bool, E: Fn(u32)> Frontier for PassingPool<P, E> {
         }
     }
 
+    /// Whether the caller wants this node, which is being expanded.
     #[inline(always)]
     fn wants(&self, node: u32) -> bool {
         (self.filter.expanded)(node);

@@ -1,6 +1,7 @@
 //! Opens the file, validates it, and searches.
 
 mod choice;
+mod deriving;
 
 use std::{
     cell::{Cell, RefCell},
@@ -11,10 +12,10 @@ use std::{
 use bytes::Bytes;
 use holdfast_types::{Metric, VectorType};
 
+pub use self::deriving::DerivedBytes;
 use super::{
     blind_spots::BlindSpots,
-    block_walk::EstimateQuery,
-    blocks::Blocks,
+    blocks::{NeighbourCodes, Records},
     checks::{check_levels, check_permutation},
     layout::HnswLayout,
     search::Search,
@@ -24,20 +25,13 @@ use super::{
     write::{meta, tag},
 };
 use crate::{
-    aligned::Aligned,
     allow::AllowedRows,
     calibration::Calibration,
     error::DamagedIndex,
     estimates::Estimates,
     file::{Kind, Reader, Section, metric_of},
-    kernel::{
-        codes::PAD,
-        floats,
-        lookup::{BITS_MAX, BITS_STEP, LookupQuery, ROWS, TAIL},
-        with_distance,
-    },
+    kernel::{codes::PAD, with_distance},
     method::Forced,
-    rotation::{PASSES, rotate},
     search::{Cancel, Cancelled, DistanceRange, Neighbor, SearchMethod, SearchStats},
     sign_scan::SignCodes,
     vectors::{QueryVector, VectorData},
@@ -60,7 +54,8 @@ pub struct HnswIndex {
     /// The 1-bit codes of the indexed column, for scans.
     pub(super) signs: SignCodes,
     /// The blind spots and search tuning, computed by [`Self::prepare`] or by the first search.
-    prepared: Arc<(OnceLock<BlindSpots>, OnceLock<Tuning>)>,
+    blind_spots: Arc<OnceLock<BlindSpots>>,
+    tuning: Arc<OnceLock<Tuning>>,
     /// The rules for recall targets, read from the file or computed by [`Self::calibrate`].
     pub(super) calibration: Arc<OnceLock<Calibration>>,
     pub(super) ef_construction: u32,
@@ -73,8 +68,8 @@ pub struct HnswIndex {
     level_offsets: Section<u32>,
     level_links: Section<u32>,
     codes: Option<Codes>,
-    /// The 1-bit codes of each node's neighbours. Present only in the fast layout, which always has
-    /// 8-bit codes too.
+    /// The 1-bit codes of each node's neighbours, from the fast layout or from
+    /// [`Self::with_derived_blocks`]. An index that has them has 8-bit codes too.
     neighbours: Option<NeighbourCodes>,
     file_bytes: usize,
     forced: Option<Forced>,
@@ -101,89 +96,11 @@ pub(super) struct Codes {
     pub(super) mean: Section<f32>,
 }
 
-/// The 1-bit codes of the neighbours of each node.
-#[derive(Clone)]
-pub(super) struct NeighbourCodes {
-    bits: usize,
-    /// The length to which queries are scaled, if the metric is IP.
-    query_length: f32,
-    signs: Section<f32>,
-    offsets: Section<u32>,
-    words: Section<u32>,
-}
-
-impl NeighbourCodes {
-    fn open(file: &Reader, head: &Section<u32>, len: usize) -> Result<Self, DamagedIndex> {
-        let word = |i: usize| head.get()[i];
-        let bits = word(meta::NEIGHBOUR_BITS) as usize;
-        if !bits.is_multiple_of(BITS_STEP)
-            || !(BITS_STEP..=BITS_MAX).contains(&bits)
-            || bits < word(meta::DIM) as usize
-        {
-            return Err(head.damaged(
-                meta::NEIGHBOUR_BITS,
-                format!("{bits} bits are not possible"),
-            ));
-        }
-        let query_length = f32::from_bits(word(meta::QUERY_LENGTH));
-        if !query_length.is_normal() || query_length < 0.0 {
-            return Err(head.damaged(
-                meta::QUERY_LENGTH,
-                format!("{query_length} is not a valid length"),
-            ));
-        }
-        let signs = file.array::<f32>(tag::SIGNS, "signs", PASSES * bits)?;
-        if let Some(at) = signs.get().iter().position(|x| x.abs() != 1.0) {
-            return Err(signs.damaged(at, "neither +1 nor -1"));
-        }
-        let offsets = file.array::<u32>(tag::BLOCK_OFFSETS, "block offsets", len + 1)?;
-        let words = file.array_of_any_length::<u32>(tag::BLOCKS, "blocks")?;
-        let stride = bits + TAIL;
-        if !words.get().len().is_multiple_of(stride) {
-            return Err(words.damaged(0, format!("not a multiple of {stride} words")));
-        }
-        offsets.check_offsets(words.get().len() / stride)?;
-        for (i, block) in words.get().chunks_exact(stride).enumerate() {
-            let nodes = &block[stride - ROWS..];
-            if let Some(at) = nodes.iter().position(|&x| x as usize >= len) {
-                return Err(words.damaged((i + 1) * stride - ROWS + at, format!("not below {len}")));
-            }
-        }
-        Ok(Self {
-            bits,
-            query_length,
-            signs,
-            offsets,
-            words,
-        })
-    }
-
-    /// Prepares a query for estimates.
-    pub(super) fn query(&self, query: &[f32], mean: &[f32], metric: Metric) -> EstimateQuery {
-        let length = floats::dot(query, query).sqrt();
-        let scale = if metric == Metric::Ip && length.is_normal() {
-            self.query_length / length
-        } else {
-            1.0
-        };
-        let mut rotated = Aligned::<f32>::zeros(self.bits);
-        for ((x, q), m) in rotated.iter_mut().zip(query).zip(mean) {
-            *x = q * scale - m;
-        }
-        rotate(&mut rotated, self.signs.get());
-        EstimateQuery {
-            lookup: LookupQuery::new(&rotated),
-            estimates: Cell::new(0),
-            scale,
-        }
-    }
-
-    pub(super) fn blocks(&self) -> Blocks<'_> {
-        Blocks {
-            offsets: self.offsets.get(),
-            words: self.words.get(),
-            stride: self.bits + TAIL,
-        }
+impl Codes {
+    /// The codes of a node.
+    #[inline(always)]
+    pub(super) fn of(&self, node: u32) -> &[u8] {
+        &self.codes.get()[node as usize * self.stride..][..self.stride]
     }
 }
 
@@ -303,7 +220,8 @@ impl HnswIndex {
             order,
             nodes: Arc::default(),
             signs: SignCodes::default(),
-            prepared: Arc::default(),
+            blind_spots: Arc::default(),
+            tuning: Arc::default(),
             calibration: Arc::new(Calibration::read(&file)?),
             ef_construction: word(meta::EF_CONSTRUCTION),
             rows,
@@ -368,13 +286,10 @@ impl HnswIndex {
         self.codes.is_some()
     }
 
-    /// How the graph is laid out.
+    /// How the graph is laid out in its file.
     #[must_use]
     pub fn layout(&self) -> HnswLayout {
-        match self.neighbours {
-            None => HnswLayout::Compact,
-            Some(_) => HnswLayout::Fast,
-        }
+        HnswLayout::of(self.neighbours.is_some() && self.records().is_none())
     }
 
     /// Whether `data` has the same row count, type and dimension as the indexed vectors.
@@ -589,12 +504,12 @@ impl HnswIndex {
         read_ahead: &dyn Fn(u32),
     ) -> &BlindSpots {
         let find = || BlindSpots::find(self, data, read_ahead);
-        self.prepared.0.get_or_init(find)
+        self.blind_spots.get_or_init(find)
     }
 
     pub(super) fn tuning(&self, data: &VectorData<'_>, read_ahead: &dyn Fn(u32)) -> &Tuning {
         let measure = || Tuning::measure(self, data, read_ahead);
-        self.prepared.1.get_or_init(measure)
+        self.tuning.get_or_init(measure)
     }
 
     /// The node of each data row.
@@ -619,6 +534,21 @@ impl HnswIndex {
 
     pub(super) fn neighbours(&self) -> Option<&NeighbourCodes> {
         self.neighbours.as_ref()
+    }
+
+    /// The records of the nodes, if the index has derived blocks.
+    #[inline(always)]
+    pub(super) fn records(&self) -> Option<&Records> {
+        self.neighbours.as_ref()?.records()
+    }
+
+    /// The data row of a node that a walk has compared.
+    #[inline(always)]
+    pub(super) fn data_row(&self, node: u32) -> u32 {
+        match self.records() {
+            Some(records) => records.data_row(node),
+            None => self.order()[node as usize],
+        }
     }
 
     /// The links of the base level.

@@ -1,32 +1,31 @@
 //! How a graph is laid out, and the change from one layout to the other.
 
 use bytes::Bytes;
-use holdfast_types::Metric;
+use rayon::prelude::*;
 
 use super::{
-    blocks::{self, Encoded},
+    blocks::{Encoder, Scratch},
     index::HnswIndex,
     write::{meta, tag},
 };
 use crate::{
     error::BuildError,
     file::{Kind, Reader, Writer, le_bytes},
-    kernel::lookup::bits_for,
-    rows::FloatRows,
-    search::Cancel,
+    kernel::lookup::{ROWS, TAIL, bits_for},
+    search::{Cancel, Cancelled},
     vectors::VectorData,
 };
-
-/// Number of rows that are sampled to estimate the typical norm of a hit.
-const LENGTH_SAMPLE: usize = 10_000;
 
 /// How a graph is laid out in its file, and so in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HnswLayout {
     /// Links and 8-bit codes.
     Compact,
+    /// The file of the compact layout, for which the blocks of the fast one are
+    /// [derived in memory](HnswIndex::with_derived_blocks).
+    Derived,
     /// The compact layout, plus the 1-bit codes of each node's neighbours, stored together. Several
-    /// times as large, and several times as fast.
+    /// times as large, and up to twice as fast.
     Fast,
 }
 
@@ -64,9 +63,9 @@ pub fn lay_out_fast(
             problem: "the vectors are not those of the index".to_owned(),
         });
     }
-    let encoded = encode(&graph, data, cancel)?;
+    let encoded = encode(&graph, cancel)?;
     drop(graph);
-    let Some((bits, length, encoded)) = encoded else {
+    let Some(encoded) = encoded else {
         return Ok(bytes.into());
     };
     let old = Reader::open(bytes, Kind::Hnsw).map_err(damaged)?;
@@ -77,8 +76,8 @@ pub fn lay_out_fast(
             let mut set = |word: usize, value: u32| {
                 section[word * 4..][..4].copy_from_slice(&value.to_le_bytes());
             };
-            set(meta::NEIGHBOUR_BITS, bits as u32);
-            set(meta::QUERY_LENGTH, length.to_bits());
+            set(meta::NEIGHBOUR_BITS, encoded.bits as u32);
+            set(meta::QUERY_LENGTH, encoded.query_length.to_bits());
         }
         writer.section(tag, section);
     }
@@ -87,60 +86,49 @@ pub fn lay_out_fast(
     writer.finish_with(tag::BLOCKS, &encoded.words)
 }
 
-fn encode(
-    graph: &HnswIndex,
-    data: &VectorData<'_>,
-    cancel: &Cancel,
-) -> Result<Option<(usize, f32, Encoded)>, BuildError> {
-    let Some(codes) = graph
-        .codes()
-        .filter(|_| graph.layout() == HnswLayout::Compact)
-    else {
-        return Ok(None);
-    };
-    let (Some(bits), Some(rows)) = (bits_for(graph.dim()), FloatRows::new(*data, graph.metric()))
-    else {
-        return Ok(None);
-    };
-    let length = if graph.metric() == Metric::Ip {
-        length_of_hits(&rows)
-    } else {
-        1.0
-    };
-    if !length.is_normal() {
-        return Ok(None);
-    }
-    let encoded = blocks::encode(
-        &rows,
-        graph.order(),
-        graph.base(),
-        codes.mean.get(),
-        bits,
-        cancel,
-    )?;
-    Ok(encoded.map(|encoded| (bits, length, encoded)))
+/// What the fast layout adds to a file.
+struct Encoded {
+    bits: usize,
+    query_length: f32,
+    signs: Vec<f32>,
+    offsets: Vec<u32>,
+    words: Vec<u32>,
 }
 
-/// Estimates the 95th percentile of the rows' norms from a sample.
-///
-/// The length of a query does not change which rows have the largest inner products. But estimates
-/// are best if the query is near the hits, and these are among the longest rows. So queries are
-/// scaled to this length.
-fn length_of_hits(rows: &FloatRows<'_>) -> f32 {
-    let step = rows.len().div_ceil(LENGTH_SAMPLE).max(1);
-    let mut row = vec![0.0; rows.dim()];
-    let mut lengths: Vec<f32> = (0..rows.len())
-        .step_by(step)
-        .map(|i| {
-            rows.read(i, &mut row);
-            row.iter().map(|x| x * x).sum::<f32>().sqrt()
-        })
-        .collect();
-    if lengths.is_empty() {
-        return 1.0;
+/// Encodes the neighbours of every node. `None` if the fast layout can't serve the graph.
+fn encode(graph: &HnswIndex, cancel: &Cancel) -> Result<Option<Encoded>, Cancelled> {
+    let codes = graph.codes();
+    let codes = codes.filter(|_| graph.layout() == HnswLayout::Compact);
+    let Some((codes, bits)) = codes.zip(bits_for(graph.dim())) else {
+        return Ok(None);
+    };
+    let encoder = Encoder::new(graph, codes, bits, cancel)?;
+    let Some(query_length) = encoder.query_length() else {
+        return Ok(None);
+    };
+    let mut offsets = vec![0];
+    let mut lists: Vec<(u32, &[u32])> = Vec::with_capacity(graph.len());
+    for node in 0..graph.len() {
+        let links = graph.base().of(node).chunks(ROWS);
+        lists.extend(links.map(|links| (node as u32, links)));
+        offsets.push(lists.len() as u32);
     }
-    let at = lengths.len() * 19 / 20;
-    *lengths.select_nth_unstable_by(at, f32::total_cmp).1
+    let mut words = vec![0; lists.len() * (bits + TAIL)];
+    let is_finite = words
+        .par_chunks_mut(bits + TAIL)
+        .zip(&lists)
+        .map_init(Scratch::default, |scratch, (block, &(node, links))| {
+            cancel.check()?;
+            Ok(encoder.encode(node, links, block, scratch))
+        })
+        .try_reduce(|| true, |a, b| Ok(a && b))?;
+    Ok(is_finite.then_some(Encoded {
+        bits,
+        query_length,
+        signs: encoder.signs,
+        offsets,
+        words,
+    }))
 }
 
 #[cfg(test)]

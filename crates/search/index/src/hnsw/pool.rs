@@ -57,6 +57,11 @@ impl Pool {
         reached
     }
 
+    /// Number of slots.
+    pub(super) fn width(&self) -> usize {
+        self.width
+    }
+
     /// The distance at this position; infinite if the slot is free.
     #[inline(always)]
     pub(super) fn distance_at(&self, position: usize) -> f32 {
@@ -67,12 +72,6 @@ impl Pool {
     #[inline(always)]
     pub(super) fn farthest(&self) -> f32 {
         self.distance_at(self.width - 1)
-    }
-
-    /// By how much distances grow in the last third of the slots. Never NaN.
-    #[inline(always)]
-    pub(super) fn span_of_last_third(&self) -> f32 {
-        (self.farthest() - self.distance_at(self.width * 2 / 3)).max(0.0)
     }
 
     /// Whether a node at this distance is worth inserting.
@@ -127,32 +126,17 @@ impl Pool {
 
     /// Like [`Self::peek`], and marks the node as chosen.
     #[inline(always)]
-    pub(super) fn choose_candidate(&mut self) -> Option<Candidate> {
+    pub(super) fn choose(&mut self) -> Option<u32> {
         let candidate = self.peek()?;
         let entry = &mut self.groups.as_flattened_mut()[self.next];
         *entry = f64::from_bits(entry.to_bits() | CHOSEN);
-        Some(candidate)
-    }
-
-    /// The node of [`Self::choose_candidate`].
-    #[inline(always)]
-    pub(super) fn choose(&mut self) -> Option<u32> {
-        self.choose_candidate().map(|candidate| candidate.node)
+        Some(candidate.node)
     }
 
     /// The position that [`Self::choose`] has reached. Valid only until the pool changes.
     #[inline(always)]
     pub(super) fn rank(&self) -> usize {
         self.next
-    }
-
-    /// Removes the entry that was just chosen. Must be called directly after [`Self::choose`].
-    pub(super) fn remove_chosen(&mut self) {
-        let entries = self.groups.as_flattened_mut();
-        entries.copy_within(self.next + 1.., self.next);
-        entries[entries.len() - 1] = FREE;
-        // An entry that had dropped out may have come back.
-        self.len -= usize::from(entries[self.len - 1] == FREE);
     }
 
     /// The nodes from this position on, nearest first.
@@ -295,10 +279,6 @@ mod tests {
                     if let Some(at) = at {
                         assert_eq!(pool.rank(), at);
                         list[at].1 = true;
-                        if rng.random_bool(0.3) {
-                            pool.remove_chosen();
-                            list.remove(at);
-                        }
                     }
                 }
                 assert!(

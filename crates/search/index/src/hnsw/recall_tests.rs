@@ -1,4 +1,4 @@
-//! Recall of both layouts for every metric and data type, and at the limits of dimensions and values.
+//! Recall of all layouts for every metric and data type, and at the limits of dimensions and values.
 
 use std::ops::Bound;
 
@@ -35,10 +35,12 @@ fn check(data: VectorData<'_>, queries: impl Iterator<Item = QueryVector>, k: us
     for metric in METRICS {
         let compact = build_hnsw(&data, None, metric, HnswParams::nearest(12, 64), cancel).unwrap();
         let fast = lay_out_fast(compact.clone(), &data, cancel).unwrap();
-        let indexes =
-            [compact, fast].map(|file| HnswIndex::open(file.into()).unwrap().forced(Forced::Walk));
+        let [compact, fast] = [compact, fast].map(|file| HnswIndex::open(file.into()).unwrap());
+        let derived = compact.with_derived_blocks(&data, cancel).unwrap();
+        let derived = derived.unwrap_or_else(|| compact.clone());
+        let indexes = [compact, fast, derived].map(|index| index.forced(Forced::Walk));
         let what = format!("{} x {} by {metric}", data.data_type(), data.dim());
-        let mut found = [0; 2];
+        let mut found = [0; 3];
         let mut walks = 0;
         let ef = 40.min(data.len() / 24);
         for query in &queries {

@@ -103,7 +103,7 @@ impl<'a> Rescore<'a> {
             return self.add_estimates(nearest);
         }
         let row = |c: &Candidate| {
-            let data_row = search.index.order()[c.node as usize];
+            let data_row = search.index.data_row(c.node);
             search.data.row_bytes(data_row as usize)
         };
         // The addresses of all rows are translated at the same time, which otherwise takes longer than
@@ -111,7 +111,7 @@ impl<'a> Rescore<'a> {
         let certain = search.k.max(MARGIN_SAMPLE);
         let read_ahead = |candidate: Option<&Candidate>| {
             if let Some((read_ahead, candidate)) = search.read_ahead.zip(candidate) {
-                read_ahead(search.index.order()[candidate.node as usize]);
+                read_ahead(search.index.data_row(candidate.node));
             }
         };
         for c in nearest.iter().take(certain + ROWS_AHEAD) {
@@ -150,7 +150,9 @@ impl<'a> Rescore<'a> {
             self.error = DEVIATIONS_ASSUMED * self.distance.deviation(last.distance);
         }
         for candidate in nearest.iter().take(search.k + MARGIN_SAMPLE) {
-            prefetch_line(&search.index.order()[candidate.node as usize]);
+            if search.index.records().is_none() {
+                prefetch_line(&search.index.order()[candidate.node as usize]);
+            }
             self.blind_spots.prefetch(candidate.node);
         }
         self.listed
@@ -307,7 +309,7 @@ impl<'a> Rescore<'a> {
 
     fn compare(&mut self, node: u32) -> f32 {
         let index = self.search.index;
-        let data_row = index.order()[node as usize];
+        let data_row = index.data_row(node);
         let distance = (self.exact)(data_row as usize);
         if self.within.contains(distance) {
             let row = index.segment_row(data_row);
@@ -322,7 +324,7 @@ impl<'a> Rescore<'a> {
     /// Lists a node as an estimate, and returns its segment row.
     fn list(&mut self, Candidate { distance, node }: Candidate) -> u32 {
         let index = self.search.index;
-        let row = index.segment_row(index.order()[node as usize]);
+        let row = index.segment_row(index.data_row(node));
         self.listed.estimated.push(Estimate {
             row,
             distance,

@@ -7,9 +7,9 @@ use std::{
 
 use super::{
     blind_spots::{BlindSpots, LINKS_KEPT},
-    block_walk::{EstimateQuery, NearestPool, PassingPool, walk_blocks},
-    blocks::Blocks,
+    blocks::{Blocks, EstimateQuery},
     distances::{CodeDistances, ExactDistances},
+    filtered_block_walk::{PassingPool, walk_blocks},
     index::HnswIndex,
     rescore::Rescore,
     target::HnswEffort,
@@ -107,13 +107,13 @@ impl Search<'_> {
         if let Some(start) = self.range_start() {
             return match self.hits_after_nearer_rows(start, &wide, &by_codes, exact)? {
                 Some(answer) => Ok(answer),
-                None => self.scan_codes_from(start, &by_codes, exact),
+                None => self.scan_codes_from(start, &by_codes.in_order(), exact),
             };
         }
         match self.walk_wide_enough(shape, &wide, &by_codes, exact)? {
             Some(answer) => Ok(answer),
             None if shape.scan().method == SearchMethod::ExactScan => self.scan(exact),
-            None => self.scan_codes(&by_codes, exact),
+            None => self.scan_codes(&by_codes.in_order(), exact),
         }
     }
 
@@ -215,17 +215,18 @@ impl Search<'_> {
     ) -> Result<Option<Vec<Candidate>>, Cancelled> {
         let index = self.index;
         let width = self.ef + extra;
-        if method == SearchMethod::ScreenedWalk {
+        if method == SearchMethod::RankedWalk && matches!(self.allow, AllowedRows::All) {
             let mut walk = Widening::new(index, query, distance, method);
             let found = walk.widen(width, self.cancel)?.to_vec();
             self.distances.update(|count| count + walk.estimates());
             return Ok(Some(found));
         }
-        if let (SearchMethod::RankedWalk, Some(neighbours), Some(codes)) =
-            (method, index.neighbours(), index.codes())
+        if let (SearchMethod::RankedWalk, Some(neighbours), Some(codes), AllowedRows::Bits(bits)) =
+            (method, index.neighbours(), index.codes(), self.allow)
         {
             let query = neighbours.query(query, codes.mean.get(), index.metric());
-            let found = self.ranked_walk(shape, neighbours.blocks(), &query, distance)?;
+            let found =
+                self.filtered_block_walk(shape, bits, neighbours.blocks(), &query, distance)?;
             self.distances.update(|count| count + query.estimates.get());
             return Ok(found);
         }
@@ -243,27 +244,16 @@ impl Search<'_> {
         nearest_passing(index.base(), start, &params, distance, &filter, self.cancel)
     }
 
-    /// Like [`Self::walk`], by ranking the nodes by their 1-bit estimates.
-    fn ranked_walk<D: NodeDistance>(
+    /// Like [`Self::walk`], for the rows in `bits`, by the 1-bit estimates of blocks.
+    fn filtered_block_walk<D: NodeDistance>(
         &self,
         shape: &SearchShape,
+        bits: &BitSet,
         blocks: Blocks<'_>,
         query: &EstimateQuery,
         distance: &D,
     ) -> Result<Option<Vec<Candidate>>, Cancelled> {
         let start = self.index.start(distance);
-        let AllowedRows::Bits(bits) = self.allow else {
-            let pool = NearestPool::new(self.ef);
-            return walk_blocks(
-                blocks,
-                start,
-                pool,
-                usize::MAX,
-                query,
-                distance,
-                self.cancel,
-            );
-        };
         let (width, detour) = shape.ranked_pool(self.ef);
         let pool = PassingPool::new(width, detour, self.filter(bits));
         // A filter may pass far fewer rows near this query than elsewhere.
@@ -321,9 +311,11 @@ impl Search<'_> {
         }
     }
 
-    /// Whether the row of a node may be returned.
+    /// Whether the row of a node that has been compared may be returned.
+    #[inline(always)]
     pub(super) fn allows(&self, node: u32) -> bool {
-        self.allow.allows(self.row(node) as usize)
+        let row = || self.index.segment_row(self.index.data_row(node));
+        matches!(self.allow, AllowedRows::All) || self.allow.allows(row() as usize)
     }
 
     #[inline(always)]

@@ -6,17 +6,17 @@ use std::cell::{Cell, RefCell};
 use holdfast_types::Metric;
 
 use super::{
-    block_walk::{NearestPool, walk_blocks},
     distances::CodeDistances,
     index::HnswIndex,
     target::HnswEffort,
     walk::{Candidate, NodeDistance, nearest},
+    widening::Widening,
 };
 use crate::{
     calibration::SharedDirection,
     kernel::{dense, floats, ordered},
     rows::{FloatRows, float_query},
-    search::{Cancel, Cancelled},
+    search::{Cancel, Cancelled, SearchMethod},
     vectors::{QueryVector, VectorData},
 };
 
@@ -45,7 +45,7 @@ pub(super) struct Tuning {
     metric: Metric,
     /// The beam width at which walks miss about [`MISSED_MAX`].
     enough: usize,
-    /// Whether the estimates of the fast layout can guide a walk. They cannot in clusters that are far
+    /// Whether the estimates of blocks can guide a walk. They cannot in clusters that are far
     /// from the mean, or among rows of very different lengths.
     pub(super) blocks_serve: bool,
     /// A query counts as far from the rows if its first hit is beyond this distance. For inner
@@ -190,14 +190,11 @@ fn missed_by_walks(
         HITS - hits.count()
     };
     let by_links = missed(&nearest(index.base(), start, NARROW, distance, cancel)?);
-    let (Some(neighbours), Some(codes)) = (index.neighbours(), index.codes()) else {
+    if index.neighbours().is_none() {
         return Ok((by_links, 0));
-    };
-    let query = neighbours.query(query, codes.mean.get(), index.metric());
-    let blocks = neighbours.blocks();
-    let pool = NearestPool::new(NARROW);
-    let found = walk_blocks(blocks, start, pool, usize::MAX, &query, distance, cancel)?;
-    Ok((by_links, missed(&found.unwrap_or_default())))
+    }
+    let mut walk = Widening::new(index, query, distance, SearchMethod::RankedWalk);
+    Ok((by_links, missed(walk.widen(NARROW, cancel)?)))
 }
 
 /// Distances as if a node were not in the graph: its own links would lead straight to its hits.

@@ -4,34 +4,24 @@
 //! wide enough beam also contains the nearest passing rows.
 
 use super::{
-    block_walk::{EstimateQuery, width_for},
-    blocks::Blocks,
     index::HnswIndex,
-    pool::{Beam, Pool},
-    screened_walk::ScreenedWalk,
-    visited::Visited,
+    pool::Beam,
+    ranked_walk::RankedWalk,
     walk::{Candidate, NodeDistance, Queue},
 };
-use crate::{
-    kernel::{
-        greater,
-        lookup::{Bounds, ROWS},
-        ones, prefetch, prefetch_line,
-    },
-    search::{Cancel, Cancelled, SearchMethod},
-};
+use crate::search::{Cancel, Cancelled, SearchMethod};
 
 /// A walk in progress.
 pub(super) struct Widening<'a, D> {
-    /// The nodes found so far. Sorted nearest first whenever the walk has ended.
+    beam: Beam,
+    /// The nodes of the beam when the walk last ended, nearest first.
     found: Vec<Candidate>,
     way: Way<'a, D>,
 }
 
 enum Way<'a, D> {
-    Links(Queue<'a, D>, Beam),
-    Screened(ScreenedWalk<'a, D>, Beam),
-    Blocks(OverBlocks<'a, D>, Pool),
+    Links(Queue<'a, D>),
+    Ranked(RankedWalk<'a, D>),
 }
 
 impl<'a, D: NodeDistance> Widening<'a, D> {
@@ -45,25 +35,14 @@ impl<'a, D: NodeDistance> Widening<'a, D> {
     ) -> Self {
         let start = index.start(distance);
         let way = match (method, index.neighbours(), index.codes()) {
-            (SearchMethod::ScreenedWalk, Some(neighbours), Some(codes)) => {
-                let query = neighbours.query(query, codes.mean.get(), index.metric());
-                let walk = ScreenedWalk::new(neighbours.blocks(), start, query, distance);
-                Way::Screened(walk, Beam::new())
-            }
             (SearchMethod::RankedWalk, Some(neighbours), Some(codes)) => {
-                let walk = OverBlocks {
-                    blocks: neighbours.blocks(),
-                    query: neighbours.query(query, codes.mean.get(), index.metric()),
-                    distance,
-                    start: Some(start),
-                    visited: Visited::take(index.len()),
-                    estimated: Vec::with_capacity(64),
-                };
-                Way::Blocks(walk, Pool::new(1))
+                let query = neighbours.query(query, codes.mean.get(), index.metric());
+                Way::Ranked(RankedWalk::new(neighbours.blocks(), start, query, distance))
             }
-            _ => Way::Links(Queue::new(index.base(), start, distance), Beam::new()),
+            _ => Way::Links(Queue::new(index.base(), start, distance)),
         };
         Self {
+            beam: Beam::new(),
             found: Vec::with_capacity(64),
             way,
         }
@@ -75,34 +54,22 @@ impl<'a, D: NodeDistance> Widening<'a, D> {
         width: usize,
         cancel: &Cancel,
     ) -> Result<&[Candidate], Cancelled> {
-        let found = &mut self.found;
+        let beam = &mut self.beam;
+        beam.widen(width);
         match &mut self.way {
-            Way::Links(queue, beam) => {
-                beam.widen(width);
-                follow_links(queue, beam, cancel)?;
-                found.clear();
-                found.extend(beam.pool.nodes_from(0));
-            }
-            Way::Screened(walk, beam) => {
-                beam.widen(width);
-                walk.run(beam, cancel)?;
-                found.clear();
-                found.extend(beam.pool.nodes_from(0));
-            }
-            Way::Blocks(walk, pool) => {
-                walk.run(pool, width_for(width), found, cancel)?;
-                found.sort();
-            }
+            Way::Links(queue) => follow_links(queue, beam, cancel)?,
+            Way::Ranked(walk) => walk.run(beam, cancel)?,
         }
-        Ok(&found[..width.min(found.len())])
+        self.found.clear();
+        self.found.extend(beam.pool.nodes_from(0).take(width));
+        Ok(&self.found)
     }
 
     /// Number of estimates from blocks so far.
     pub(super) fn estimates(&self) -> u64 {
         match &self.way {
             Way::Links(..) => 0,
-            Way::Screened(walk, _) => walk.estimates(),
-            Way::Blocks(walk, _) => (walk.estimated.len() * ROWS) as u64,
+            Way::Ranked(walk) => walk.estimates(),
         }
     }
 }
@@ -125,79 +92,5 @@ fn follow_links<D: NodeDistance>(
             |_| false,
             |candidate| beam.offer(candidate),
         );
-    }
-}
-
-struct OverBlocks<'a, D> {
-    blocks: Blocks<'a>,
-    query: EstimateQuery,
-    distance: &'a D,
-    /// The start node, until it has been expanded.
-    start: Option<u32>,
-    visited: Visited,
-    /// The nodes of each block so far, and their estimates.
-    estimated: Vec<(&'a [u32], [f32; ROWS])>,
-}
-
-impl<D: NodeDistance> OverBlocks<'_, D> {
-    /// Like [`super::block_walk::walk_blocks`]. Adds the nodes that it expands to `found`.
-    fn run(
-        &mut self,
-        pool: &mut Pool,
-        width: usize,
-        found: &mut Vec<Candidate>,
-        cancel: &Cancel,
-    ) -> Result<(), Cancelled> {
-        pool.widen(width);
-        for (nodes, estimates) in self.estimated.iter().rev() {
-            let nearer = greater(&[pool.farthest(); ROWS], estimates);
-            self.offer(pool, nodes, estimates, nearer);
-        }
-        let blocks = self.blocks;
-        let mut estimates = [0.0; ROWS];
-        let mut chosen = self.start.take().filter(|&node| self.visited.insert(node));
-        while let Some(node) = chosen.or_else(|| self.choose(pool)) {
-            cancel.check()?;
-            chosen = self.choose(pool);
-            if let Some(next) = chosen {
-                self.distance.prefetch(next);
-                prefetch(blocks.of(next));
-            }
-            let distance = self.distance.distance(node);
-            found.push(Candidate { distance, node });
-            for block in blocks.of(node).chunks_exact(blocks.stride) {
-                let bounds = Bounds {
-                    base: distance * self.query.scale,
-                    below: pool.farthest(),
-                };
-                let nearer = self.query.lookup.estimate(block, bounds, &mut estimates);
-                let nodes = &block[blocks.stride - ROWS..];
-                self.offer(pool, nodes, &estimates, nearer);
-                self.estimated.push((nodes, estimates));
-            }
-        }
-        Ok(())
-    }
-
-    /// Adds the nodes of a block that have a bit in `nearer`, unless they were expanded.
-    #[inline(always)]
-    fn offer(&self, pool: &mut Pool, nodes: &[u32], estimates: &[f32; ROWS], nearer: u32) {
-        for i in ones(self.visited.unvisited(nodes, nearer)) {
-            let distance = estimates[i];
-            let node = nodes[i];
-            prefetch_line(&self.blocks.offsets[node as usize]);
-            pool.insert(Candidate { distance, node });
-        }
-    }
-
-    #[inline(always)]
-    fn choose(&mut self, pool: &mut Pool) -> Option<u32> {
-        loop {
-            let node = pool.choose()?;
-            if self.visited.insert(node) {
-                return Some(node);
-            }
-            pool.remove_chosen();
-        }
     }
 }

@@ -45,6 +45,12 @@ pub(crate) fn round_within(x: f32, limit: i8) -> i8 {
     (x + ROUNDER).to_bits() as i8
 }
 
+/// The nearest integer, which must fit 16 bits.
+#[inline(always)]
+pub(crate) fn round_small(x: f32) -> i16 {
+    (x + ROUNDER).to_bits() as i16
+}
+
 /// Writes codes in -127..=127 and returns their step, so that `x ≈ step * codes`.
 #[inline(always)]
 pub(crate) fn quantize(x: &[f32], codes: &mut [i8]) -> f32 {

@@ -99,7 +99,13 @@ fn shortfalls(set: &Set, metric: Metric, size: &Size) -> Vec<String> {
     };
     let compact = build_hnsw(data, None, metric, params, cancel).expect("valid parameters");
     let fast = lay_out_fast(compact.clone(), data, cancel).expect("the same vectors");
-    let indexes = [compact, fast].map(|file| HnswIndex::open(file.into()).expect("a valid file"));
+    let [compact, fast] =
+        [compact, fast].map(|file| HnswIndex::open(file.into()).expect("a valid file"));
+    let derived = compact
+        .with_derived_blocks(data, cancel)
+        .expect("no cancel");
+    let mut indexes = vec![("compact", compact), ("fast", fast)];
+    indexes.extend(derived.map(|index| ("derived", index)));
     let reference = Reference::build(&set.rows, metric, params);
     let most = size.searches.iter().map(|&(k, _)| k).max().unwrap_or(1);
     let exact = exact_hits(set, data, metric, most);
@@ -115,7 +121,7 @@ fn shortfalls(set: &Set, metric: Metric, size: &Size) -> Vec<String> {
     ];
     let mut shortfalls = Vec::new();
     for (k, ef, least, is_walk) in beside_reference.chain(scans) {
-        for index in &indexes {
+        for (layout, index) in &indexes {
             // So few rows would mostly be scanned.
             let walking = index.forced(Forced::Walk);
             let index = if is_walk { &walking } else { index };
@@ -126,9 +132,8 @@ fn shortfalls(set: &Set, metric: Metric, size: &Size) -> Vec<String> {
                 hits.expect("no cancel").iter().map(|hit| hit.row).collect()
             });
             if ours < least {
-                let layout = index.layout();
                 shortfalls.push(format!(
-                    "{layout:?}, {k} hits, ef {ef}: {ours:.3} < {least:.3}"
+                    "{layout}, {k} hits, ef {ef}: {ours:.3} < {least:.3}"
                 ));
             }
         }

@@ -1,5 +1,5 @@
-//! Completes an open segment with what its files lack: the 1-bit codes for scans, and the calibration
-//! of an index that an older release built. Searches work without either, but are slower.
+//! Completes an open segment with what its files lack: the 1-bit codes for scans, the blocks of a graph,
+//! and the calibration of an index that an older release built. Searches work without these, but are slower.
 
 use holdfast_index::Cancel;
 
@@ -11,22 +11,25 @@ impl SealedSegment {
     #[must_use]
     pub fn has_incomplete_index(&self, spec: &SearchSpec) -> bool {
         let has_target = spec.params.recall.is_some();
-        let needs_calibration = match self.index_of_search(spec) {
-            Some(VectorIndex::Hnsw(graph)) => has_target && graph.needs_calibration(),
+        let is_incomplete = match self.index_of_search(spec) {
+            Some(VectorIndex::Hnsw(graph)) => {
+                graph.are_blocks_due() || (has_target && graph.stored().needs_calibration())
+            }
             Some(VectorIndex::Ivf(lists)) => has_target && lists.needs_calibration(),
             Some(VectorIndex::Sparse(_) | VectorIndex::MinHash(..)) | None => false,
         };
         self.vectors(spec.field).is_ok_and(|column| {
             let metric = spec.metric.of_vectors();
             let misses_codes = column.signs().is_some_and(|it| it.are_missed(metric));
-            misses_codes || (needs_calibration && !column.is_ranged())
+            misses_codes || (is_incomplete && !column.is_ranged())
         })
     }
 
-    /// Completes what a search uses, in memory. That takes up to a tenth of the time of an index's build.
+    /// Completes what a search uses, in memory. That takes up to a fifth of the time of an index's build.
     ///
     /// # Errors
-    /// [`SegmentError::Cancelled`]; [`SegmentError::Internal`] if the vectors are read by ranges.
+    /// [`SegmentError::Cancelled`], also if the memory is needed for other work;
+    /// [`SegmentError::Internal`] if the vectors are read by ranges.
     pub fn complete_index(&self, spec: &SearchSpec, cancel: &Cancel) -> Result<(), SegmentError> {
         let column = self.vectors(spec.field)?;
         let data = column.data()?;
@@ -35,7 +38,12 @@ impl SealedSegment {
         }
         let has_target = spec.params.recall.is_some();
         match self.index_of_search(spec) {
-            Some(VectorIndex::Hnsw(graph)) if has_target => graph.calibrate(&data, cancel)?,
+            Some(VectorIndex::Hnsw(graph)) => {
+                if has_target {
+                    graph.stored().calibrate(&data, cancel)?;
+                }
+                graph.derive_blocks(&data, cancel)?;
+            }
             Some(VectorIndex::Ivf(lists)) if has_target => lists.calibrate(&data, cancel)?,
             _ => {}
         }

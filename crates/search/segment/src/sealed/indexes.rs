@@ -9,7 +9,7 @@ use holdfast_text::inverted::TextIndex;
 use holdfast_types::{DataType, FieldId, IndexId, Metric, MinHashParams, Value};
 use roaring::RoaringBitmap;
 
-use super::{Core, Prefetch, RangedIndex, SealedSegment};
+use super::{Core, Prefetch, RangedIndex, SealedSegment, graph::Graph};
 use crate::{
     DamagedSegment, IndexBuild, IndexFile, JsonCast, Prefilter, file::blocks::damaged,
     filter::text, vectors::VectorColumn,
@@ -41,7 +41,7 @@ enum Kind {
 /// An index that finds the nearest rows.
 #[derive(Debug)]
 pub(super) enum VectorIndex {
-    Hnsw(Box<HnswIndex>),
+    Hnsw(Graph),
     Ivf(Box<IvfIndex>),
     Sparse(Box<SparseIndex>),
     MinHash(Box<ScalarIndex>, MinHashParams),
@@ -86,7 +86,7 @@ impl OpenIndex {
             Ok(Box::new(index))
         };
         let kind = match file.build {
-            IndexBuild::Hnsw { metric, .. } => {
+            IndexBuild::Hnsw { metric, layout, .. } => {
                 let graph = HnswIndex::open(file.bytes).map_err(broken)?;
                 if !graph.fits(&data()?) || graph.metric() != metric {
                     return Err(foreign("the index was built over other vectors".to_owned()));
@@ -98,7 +98,7 @@ impl OpenIndex {
                 }
                 let signs = core.vectors(file.field).ok().and_then(VectorColumn::signs);
                 let graph = graph.with_sign_codes(signs.cloned().unwrap_or_default());
-                Kind::Vectors(VectorIndex::Hnsw(graph.into()))
+                Kind::Vectors(VectorIndex::Hnsw(Graph::new(graph, layout)))
             }
             IndexBuild::Ivf { metric, .. } => {
                 let lists = IvfIndex::open(file.bytes).map_err(broken)?;
@@ -170,7 +170,7 @@ impl OpenIndex {
     pub(super) fn vectors(&self, field: FieldId, metric: Metric) -> Option<&VectorIndex> {
         match &self.kind {
             Kind::Vectors(index) if self.field == field => match index {
-                VectorIndex::Hnsw(graph) if graph.metric() != metric => None,
+                VectorIndex::Hnsw(graph) if graph.stored().metric() != metric => None,
                 VectorIndex::Ivf(lists) if lists.metric() != metric => None,
                 VectorIndex::Sparse(lists) if lists.metric() != metric => None,
                 VectorIndex::MinHash(..) if metric != Metric::MhJaccard => None,
@@ -207,7 +207,7 @@ impl OpenIndex {
     /// Returns the graph, if this is an HNSW index.
     pub(super) fn graph(&self) -> Option<&HnswIndex> {
         match &self.kind {
-            Kind::Vectors(VectorIndex::Hnsw(graph)) => Some(graph),
+            Kind::Vectors(VectorIndex::Hnsw(graph)) => Some(graph.stored()),
             _ => None,
         }
     }

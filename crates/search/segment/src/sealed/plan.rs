@@ -17,8 +17,6 @@ const LARGE_SEARCH_ROWS: usize = 4 * FLAT_ROWS;
 /// If less than this share of the rows passes the filter, an exact scan replaces the inverted
 /// lists, which would mostly yield failing rows.
 const FLAT_SHARE: f64 = 0.04;
-/// How many times faster a row is compared by its 1-bit IVF code than by its vector.
-const BIT_CODES_PER_VECTOR: usize = 16;
 
 /// How a search is run.
 #[derive(Debug)]
@@ -72,12 +70,13 @@ impl SealedSegment {
                         .saturating_mul(2 * rows / passing),
                 };
                 let scanned = lists.saturating_mul(vectors / index.lists().max(1));
-                scanned.min(vectors) / BIT_CODES_PER_VECTOR + 4 * spec.top_k
+                column.lists_cost(index.lists(), scanned.min(vectors), spec.top_k)
             }
             Plan::Index(VectorIndex::Hnsw(graph)) => {
                 let (wanted, limit) = Beam::limits(Beam::of(spec, live, rows_searched), spec);
                 let filtered = (passing < rows).then_some(passing.min(vectors));
-                let choice = graph.choose(wanted, graph_effort(spec, limit), filtered);
+                let effort = graph_effort(spec, limit);
+                let choice = graph.stored().choose(wanted, effort, filtered);
                 column.compared_in(choice.nanos)
             }
             Plan::Index(VectorIndex::Sparse(_) | VectorIndex::MinHash(..)) => return None,

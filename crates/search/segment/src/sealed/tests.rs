@@ -22,6 +22,7 @@ use crate::{
 };
 
 mod candidates;
+mod derived_blocks;
 mod elements;
 mod flat_codes;
 mod planned;

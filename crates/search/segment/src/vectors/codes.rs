@@ -1,7 +1,7 @@
 //! The 8-bit codes that speed up exact searches of a column of vectors. They are built once the
 //! column is scanned often, so rows that are only loaded, flushed and indexed never pay for them.
 
-use holdfast_index::{Cancel, FlatCodes};
+use holdfast_index::{Cancel, FlatCodes, flat_codes_nanos};
 
 use super::VectorColumn;
 use crate::{SearchSpec, built_on_use::BuiltOnUse};
@@ -11,8 +11,6 @@ use crate::{SearchSpec, built_on_use::BuiltOnUse};
 const SCANS_BEFORE: usize = 8;
 /// A scan of fewer vectors than this compares them directly.
 const ROWS_MIN: usize = 256;
-/// How many times faster a row is compared by its codes than by its vector.
-const SPEEDUP: usize = 3;
 
 /// The codes of one column, and the count of scanned vectors that decides when to build them.
 #[derive(Debug, Default)]
@@ -54,7 +52,8 @@ impl LazyCodes {
         } else if self.is_build_due(column) {
             SCANS_BEFORE * column.positions()
         } else {
-            self.of_metric(spec).map_or(passing, |_| passing / SPEEDUP)
+            let by_codes = || column.compared_in(flat_codes_nanos(column.dim, passing));
+            self.of_metric(spec).map_or(passing, |_| by_codes())
         }
     }
 

@@ -124,6 +124,12 @@ impl VectorColumn {
         self.compared_in(self.scan_shape(passing, k).nanos(rows))
     }
 
+    /// The cost of a search that ranks `lists` IVF lists and scans `rows` of their rows, in comparisons
+    /// of vectors.
+    pub(crate) fn lists_cost(&self, lists: usize, rows: usize, k: usize) -> usize {
+        self.compared_in(holdfast_index::lists_nanos(self.dim, lists, rows, k))
+    }
+
     /// How many of these vectors are compared in this time.
     pub(crate) fn compared_in(&self, nanos: u64) -> usize {
         (nanos as usize).saturating_mul(ELEMENTS_PER_NANOSECOND) / self.dim

@@ -342,6 +342,7 @@ pub(crate) fn search() -> impl Strategy<Value = NodeSearch> {
             drop_ratio_search,
             exact,
             visits_all: !exact,
+            is_repeatable: exact,
             scoring,
             minhash: exact.then_some(holdfast_types::MinHashParams {
                 element_bits: 16,

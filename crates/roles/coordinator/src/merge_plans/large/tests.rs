@@ -125,3 +125,34 @@ fn full_segments_that_arrive_one_by_one_are_rewritten_twice_on_average() {
         }
     }
 }
+
+#[test]
+fn a_refinement_merges_unequal_segments_unless_the_small_ones_add_too_little() {
+    let check = |thousands: &[u64], expected: &[&[i64]]| {
+        let sized = |(id, thousands)| SegmentEntry {
+            rows: thousands * 1_000,
+            ..entry(id, MB)
+        };
+        let manifest = manifest((1..).zip(thousands.iter().copied()).map(sized).collect());
+        let goal = Goal::OneSegment {
+            size_max: SegmentSize {
+                rows: 2_000_000,
+                bytes: u64::MAX,
+            },
+            dense: vec![VEC],
+        };
+        let jobs = plan_refinement(&manifest, &Options::default(), LATE, &goal, &HashSet::new());
+        let sources = |job: &CompactionJob| Vec::from_iter(job.sources.iter().map(|id| id.0));
+        assert_eq!(
+            Vec::from_iter(jobs.iter().map(sources)),
+            expected,
+            "{thousands:?}"
+        );
+    };
+    check(&[920], &[]);
+    check(&[920, 80], &[&[2, 1]]);
+    check(&[920, 50], &[]);
+    check(&[1_900, 40, 20], &[&[3, 2]]);
+    check(&[1_500, 600, 300], &[&[3, 2]]);
+    check(&[30, 10], &[]);
+}

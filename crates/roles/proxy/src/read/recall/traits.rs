@@ -31,9 +31,13 @@ pub(super) fn squared_distance(a: &Traits, b: &Traits) -> f32 {
 
 /// Identifies a query by its nearest rows, so that one with a little noise counts as a repeat.
 pub(super) fn fingerprint(hits: &[Hit]) -> u32 {
-    let hash = |hit: &Hit| (hit.pk.stable_hash() as u32).wrapping_add(hit.element.unwrap_or(0));
     let nearest = hits.iter().take(IDENTIFYING_HITS);
-    nearest.map(hash).fold(0, u32::wrapping_add)
+    nearest.map(hash_of_hit).fold(0, u32::wrapping_add)
+}
+
+/// A hash of a hit's primary key and element, which is the same in all releases.
+pub(super) fn hash_of_hit(hit: &Hit) -> u32 {
+    (hit.pk.stable_hash() as u32).wrapping_add(hit.element.unwrap_or(0))
 }
 
 /// The elements of a dense vector.

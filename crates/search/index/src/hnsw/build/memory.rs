@@ -58,7 +58,7 @@ pub fn build_bytes(
     let stored = codes - 4;
     let compact = way(codes, stored).max(way(floats, 0));
     let row = match (layout, bits_for(dim as usize)) {
-        (HnswLayout::Compact, _) | (_, None) => compact,
+        (HnswLayout::Compact | HnswLayout::Derived, _) | (_, None) => compact,
         (HnswLayout::Fast, Some(bits)) => {
             let per_block = 4 * (bits + TAIL) as u64;
             let blocks = per_block * (2 * m).div_ceil(ROWS as u64);

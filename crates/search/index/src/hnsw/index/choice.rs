@@ -22,7 +22,7 @@ impl HnswIndex {
     /// `None` for [`AllowedRows::All`]. Before [`Self::prepare`], the search may still choose otherwise.
     #[must_use]
     pub fn choose(&self, k: usize, effort: HnswEffort, passing: Option<usize>) -> Choice {
-        let effort = match (effort, self.prepared.1.get()) {
+        let effort = match (effort, self.tuning.get()) {
             (HnswEffort::Beam(ef), Some(tuning)) => HnswEffort::Beam(tuning.width(k, ef)),
             (HnswEffort::Beam(ef), None) => HnswEffort::Beam(ef.max(k)),
             (target, _) => target,
@@ -44,7 +44,7 @@ impl HnswIndex {
         effort: HnswEffort,
         passing: Option<usize>,
     ) -> SearchShape {
-        let blocks_serve = self.prepared.1.get().is_none_or(|it| it.blocks_serve);
+        let blocks_serve = self.tuning.get().is_none_or(|it| it.blocks_serve);
         SearchShape {
             rows: self.len,
             passing,

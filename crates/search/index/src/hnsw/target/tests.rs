@@ -1,4 +1,4 @@
-//! Tests of walks that know the bound of other segments.
+//! Tests of walks with a recall target, which may know the bound of other segments.
 
 use holdfast_types::Metric;
 use rand::{Rng, SeedableRng, rngs::StdRng};
@@ -93,6 +93,26 @@ fn a_bound_does_not_end_a_walk_that_has_not_arrived() {
                 let (recall, _) = clusters.walk(allow, bound);
                 assert!(recall >= 0.97, "{recall}");
             }
+        });
+    }
+}
+
+/// A file is calibrated by walks over links. Walks over derived blocks follow the same rules.
+#[test]
+fn derived_blocks_reach_the_target_with_the_calibration_of_the_file() {
+    for mut clusters in [0.3, 1.0, 3.0].map(Clusters::new) {
+        let data = &VectorData::F32 {
+            dim: DIM,
+            data: &clusters.values[..ROWS * DIM],
+        };
+        let derived = clusters.index.with_derived_blocks(data, &Cancel::new());
+        clusters.index = derived.unwrap().unwrap();
+        let effort = HnswEffort::Recall(RecallTarget::new(0.98, K));
+        let method = clusters.index.choose(K, effort, None).method;
+        assert_eq!(method, SearchMethod::RankedWalk);
+        filters(|allow| {
+            let (recall, _) = clusters.walk(allow, |_| f32::INFINITY);
+            assert!(recall >= 0.98, "{recall}");
         });
     }
 }

@@ -1,0 +1,185 @@
+//! A walk over blocks that expands nodes in the order of their 1-bit estimates, and can be widened.
+//!
+//! A node has an estimate from each expanded node that links to it, and the smallest one counts. So
+//! one estimate that is too large does not lose a hit. A node's own distance is computed when it is
+//! expanded, and gives it its place in the beam. The walk ends when no estimate is within the beam.
+//!
+//! Estimates stay with their blocks, and a heap has only the smallest of each block. So an expansion
+//! costs about the same in a beam of any width, and widening the beam costs nothing.
+
+use std::{
+    cmp::Reverse,
+    collections::{BinaryHeap, VecDeque},
+};
+
+use super::{
+    blocks::{Blocks, EstimateQuery},
+    pool::Beam,
+    visited::Visited,
+    walk::{Candidate, NodeDistance},
+};
+use crate::{
+    kernel::{
+        lookup::{Bounds, ROWS},
+        prefetch, with_wide_vectors,
+    },
+    search::{Cancel, Cancelled},
+};
+
+/// Number of nodes whose memory is fetched while one is expanded. They are chosen before the neighbours
+/// of that one are known, which costs far less than waiting for memory would.
+const NODES_AHEAD: usize = 4;
+/// This many words of a node are prefetched when it is chosen, and the others after some work. A
+/// processor stalls if it is asked for many more cache lines at once.
+const FIRST_WORDS: usize = 256;
+/// A walk also ends after this many blocks for each slot of its beam, and [`APPROACH_BLOCKS`] more. Where
+/// estimates are poor, very many seem to be within the beam, and the walk would cost more than its price.
+const BLOCKS_PER_SLOT: usize = 3;
+/// The way from the entry to the query seldom takes more blocks than this.
+const APPROACH_BLOCKS: usize = 64;
+/// The key of a slot that has been taken.
+const TAKEN: i32 = i32::MAX;
+
+/// A walk in progress.
+pub(super) struct RankedWalk<'a, D> {
+    blocks: Blocks<'a>,
+    query: EstimateQuery,
+    distance: &'a D,
+    /// The nodes that have been chosen for expansion.
+    visited: Visited,
+    /// The chosen nodes that have not been expanded. Their memory is on its way.
+    waiting: VecDeque<u32>,
+    /// The nodes of each block so far, and the [keys](key_of) of their estimates.
+    estimated: Vec<(&'a [u32; ROWS], [i32; ROWS])>,
+    /// The smallest key of each block in the upper half, and the block's number in the lower one.
+    nearest: BinaryHeap<Reverse<i64>>,
+}
+
+/// A number that sorts like an estimate. Its last bits are replaced by the slot in the block.
+#[inline(always)]
+fn key_of(estimate: f32, slot: usize) -> i32 {
+    let bits = estimate.to_bits().cast_signed();
+    let ordered = bits ^ (bits >> 31 & i32::MAX);
+    ordered & !(ROWS as i32 - 1) | slot as i32
+}
+
+/// The entry of a block in [`RankedWalk::nearest`].
+#[inline(always)]
+fn entry_of(keys: &[i32; ROWS], block: usize) -> Reverse<i64> {
+    let least = keys.iter().fold(TAKEN, |least, &key| least.min(key));
+    Reverse(i64::from(least) << 32 | block as i64)
+}
+
+impl<'a, D: NodeDistance> RankedWalk<'a, D> {
+    pub(super) fn new(
+        blocks: Blocks<'a>,
+        start: u32,
+        query: EstimateQuery,
+        distance: &'a D,
+    ) -> Self {
+        let mut visited = Visited::take(blocks.nodes());
+        visited.insert(start);
+        let mut waiting = VecDeque::with_capacity(8);
+        waiting.push_back(start);
+        Self {
+            blocks,
+            query,
+            distance,
+            visited,
+            waiting,
+            estimated: Vec::with_capacity(128),
+            nearest: BinaryHeap::with_capacity(128),
+        }
+    }
+
+    /// Number of 1-bit estimates so far.
+    pub(super) fn estimates(&self) -> u64 {
+        (self.estimated.len() * ROWS) as u64
+    }
+
+    /// Walks to its end for a beam that may have grown since the last call.
+    pub(super) fn run(&mut self, beam: &mut Beam, cancel: &Cancel) -> Result<(), Cancelled> {
+        with_wide_vectors(
+            #[inline(always)]
+            || self.expand_all(beam, cancel),
+        )
+    }
+
+    #[inline(always)]
+    fn expand_all(&mut self, beam: &mut Beam, cancel: &Cancel) -> Result<(), Cancelled> {
+        let blocks = self.blocks;
+        let blocks_max = APPROACH_BLOCKS + BLOCKS_PER_SLOT * beam.pool.width();
+        let mut estimates = [0.0; ROWS];
+        loop {
+            cancel.check()?;
+            let cutoff = beam.pool.farthest() * self.query.scale;
+            let mut unfetched: &[u32] = &[];
+            while self.waiting.len() <= NODES_AHEAD
+                && self.estimated.len() < blocks_max
+                && let Some(node) = self.choose(key_of(cutoff, 0))
+            {
+                self.waiting.push_back(node);
+                if !blocks.has_records() {
+                    self.distance.prefetch(node);
+                }
+                prefetch(unfetched);
+                let memory = blocks.memory_of(node);
+                let (first, rest) = memory.split_at(FIRST_WORDS.min(memory.len()));
+                prefetch(first);
+                unfetched = rest;
+            }
+            let Some(node) = self.waiting.pop_front() else {
+                return Ok(());
+            };
+            let distance = self.distance.distance(node);
+            beam.offer(Candidate { distance, node });
+            for block in blocks.of(node).chunks_exact(blocks.stride) {
+                let bounds = Bounds {
+                    base: distance * self.query.scale,
+                    below: cutoff,
+                };
+                self.query.lookup.estimate(block, bounds, &mut estimates);
+                prefetch(std::mem::take(&mut unfetched));
+                let nodes = block.last_chunk().expect("a block ends with its nodes");
+                let keys = self.keys_of(nodes, &estimates);
+                self.nearest.push(entry_of(&keys, self.estimated.len()));
+                self.estimated.push((nodes, keys));
+            }
+        }
+    }
+
+    /// The keys of a block's slots. Those of visited nodes count as taken.
+    #[inline(always)]
+    fn keys_of(&self, nodes: &[u32; ROWS], estimates: &[f32; ROWS]) -> [i32; ROWS] {
+        let visited = self.visited.contained(nodes);
+        let mut keys = [0; ROWS];
+        for slot in 0..ROWS {
+            let key = key_of(estimates[slot], slot);
+            keys[slot] = if visited[slot] == 0 { key } else { TAKEN };
+        }
+        keys
+    }
+
+    /// Takes the node with the smallest estimate, if its key is below `cutoff`.
+    #[inline(always)]
+    fn choose(&mut self, cutoff: i32) -> Option<u32> {
+        loop {
+            let mut nearest = self.nearest.peek_mut()?;
+            let key = (nearest.0 >> 32) as i32;
+            if key >= cutoff {
+                return None;
+            }
+            let block = nearest.0 as u32 as usize;
+            let (nodes, keys) = &mut self.estimated[block];
+            let node = nodes[key as usize % ROWS];
+            // Changing only one key would stall the loads of all that follow.
+            for other in &mut *keys {
+                *other = if *other == key { TAKEN } else { *other };
+            }
+            *nearest = entry_of(keys, block);
+            if self.visited.insert(node) {
+                return Some(node);
+            }
+        }
+    }
+}
