@@ -177,11 +177,13 @@ impl Objects {
     fn in_history(&self) -> BTreeMap<String, String> {
         let kept = self.with_common_window();
         let mut files = BTreeMap::new();
-        for base in self
-            .list()
-            .iter()
-            .filter(|name| name.starts_with("history/") && name.contains(".base"))
-        {
+        let mut history = self.list();
+        history.retain(|name| name.starts_with("history/"));
+        // A new timeline gets copies of the bases that still hold. Nobody reads the originals any more.
+        let newest = history.last().and_then(|name| name.rsplit_once('/'));
+        let timeline = newest.map_or("", |(folder, _)| folder);
+        let is_base = |name: &&String| name.starts_with(timeline) && name.contains(".base");
+        for base in history.iter().filter(is_base) {
             let keys = self.read::<Keys>(base).unwrap_or_default().keys.into_iter();
             let pointers = keys
                 .filter(|it| it.key.starts_with("manifest/"))
