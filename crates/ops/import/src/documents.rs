@@ -2,42 +2,25 @@
 //!
 //! Documents are outside input. Each is read by itself and within limits, and one that can't be read
 //! does not stop the others.
-//!
-//! | module     | responsibility                                  |
-//! |------------|-------------------------------------------------|
-//! | `listing`  | which files are documents, and their paths      |
-//! | `markdown` | the text and the headings of Markdown           |
-//! | `html`     | the text and the headings of HTML               |
-//! | `pdf`      | the pages of a PDF file, from `pdftotext`       |
-//! | `outline`  | collects text under its headings                |
-//! | `cuts`     | where a long text is cut into passages          |
 
-mod cuts;
-mod html;
 mod listing;
-mod markdown;
-mod outline;
-mod pdf;
 
 use std::{
-    borrow::Cow,
     collections::HashSet,
-    fs::File,
-    io::{BufWriter, Read, Write},
-    ops::RangeInclusive,
+    io::{BufWriter, Write},
     sync::Arc,
 };
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, bail};
 use encoding_rs::Encoding;
+use holdfast_documents::{Contents, Passage, Reader, Reading};
 use holdfast_proto::kv;
 use holdfast_types::{FunctionKind, property::IMPORT_PASSAGE_TOKENS};
 use serde_json::json;
 use tempfile::NamedTempFile;
 
-pub(crate) use cuts::exceeds_tokens;
-pub(crate) use listing::{Format, Listing};
-use outline::{Outline, Passage};
+pub(crate) use holdfast_documents::{Format, TOKENS, exceeds_tokens};
+pub(crate) use listing::Listing;
 
 use crate::{
     Input, LocalFile, Options, Stage, Unreadable, collection::Existing, hive::Constants,
@@ -55,10 +38,6 @@ const TEXT: &str = "text";
 pub(crate) const TOKENS_DEFAULT: usize = 256;
 /// The parameter of a function that says how many tokens its model reads.
 pub(crate) const MODEL_TOKENS: &str = "max_tokens";
-/// The possible sizes of passages. The largest fits a `VarChar` field.
-pub(crate) const TOKENS: RangeInclusive<usize> = 32..=4_096;
-/// Maximum size of a text or HTML file, and of the text in a PDF file.
-const TEXT_BYTES_MAX: u64 = 16 << 20;
 
 /// The documents of an import, and how to read them.
 pub(crate) struct Documents {
@@ -90,6 +69,11 @@ impl Documents {
         observer: Observer<'_>,
     ) -> anyhow::Result<Passages> {
         let tokens = self.tokens.unwrap_or_else(|| tokens_for(existing, options));
+        let reader = Reader {
+            reading: Reading::First,
+            tokens,
+            encoding: self.encoding,
+        };
         let temporary =
             NamedTempFile::new().context("cannot create a temporary file: set TMPDIR")?;
         let mut rows = BufWriter::new(temporary.as_file());
@@ -100,8 +84,11 @@ impl Documents {
         let total = Some(self.listing.documents.len() as u64);
         for (done, (path, document)) in (0..).zip(&self.listing.documents) {
             observer(Stage::Splitting.at(done, total))?;
-            match self.passages_of(document, tokens) {
-                Ok((passages, empty_pages)) => {
+            match reader.read_file(&document.file, document.format) {
+                Ok(Contents {
+                    passages,
+                    empty_pages,
+                }) => {
                     write_rows(path, &passages, &mut rows)
                         .context("cannot write a temporary file: set TMPDIR")?;
                     empty.extend(passages.is_empty().then_some(path));
@@ -149,39 +136,6 @@ impl Documents {
             unreadable,
             notes,
         })
-    }
-
-    /// The passages of a document, and the number of its pages that have no text.
-    fn passages_of(
-        &self,
-        document: &listing::Document,
-        tokens: usize,
-    ) -> anyhow::Result<(Vec<Passage>, usize)> {
-        let bytes_max = match document.format {
-            Format::Text | Format::Html => TEXT_BYTES_MAX,
-            Format::Markdown => markdown::BYTES_MAX,
-            Format::Pdf => pdf::BYTES_MAX,
-        };
-        let too_large = || format!("it has more than {} MiB: divide it", bytes_max >> 20);
-        let file = File::open(&document.file)?;
-        ensure!(file.metadata()?.len() <= bytes_max, too_large());
-        let mut bytes = Vec::new();
-        // The file may be growing.
-        file.take(bytes_max + 1).read_to_end(&mut bytes)?;
-        ensure!(bytes.len() as u64 <= bytes_max, too_large());
-
-        let mut outline = Outline::new(tokens);
-        let mut empty_pages = 0;
-        match document.format {
-            Format::Text => outline.add(&decode(&bytes, self.encoding)?),
-            Format::Markdown => markdown::read(&decode(&bytes, self.encoding)?, &mut outline),
-            Format::Html => {
-                let encoding = html::declared_encoding(&bytes).or(self.encoding);
-                html::read(&decode(&bytes, encoding)?, &mut outline);
-            }
-            Format::Pdf => empty_pages = pdf::read(&bytes, &mut outline)?,
-        }
-        Ok((outline.finish()?, empty_pages))
     }
 }
 
@@ -233,19 +187,4 @@ fn write_rows(path: &str, passages: &[Passage], to: &mut impl Write) -> std::io:
         writeln!(to, "{row}")?;
     }
     Ok(())
-}
-
-/// Decodes a file by its byte order mark, or else as UTF-8, or else with the `fallback`. All its lines
-/// then end alike.
-fn decode(bytes: &[u8], fallback: Option<&'static Encoding>) -> anyhow::Result<String> {
-    let as_text = |encoding: &'static Encoding, start: usize| {
-        let text = encoding.decode_without_bom_handling_and_without_replacement(&bytes[start..]);
-        text.filter(|it: &Cow<'_, str>| !it.contains('\0'))
-    };
-    let text = match Encoding::for_bom(bytes) {
-        Some((encoding, start)) => as_text(encoding, start),
-        None => as_text(encoding_rs::UTF_8, 0).or_else(|| as_text(fallback?, 0)),
-    };
-    let text = text.context("it is binary, or not UTF-8: if it is text, give its --encoding")?;
-    Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
 }

@@ -130,8 +130,10 @@ pub const ARROWS: &[(&str, &str)] = &[
     // A client of the public API, which must work with servers that are not Holdfast.
     ("client", "types proto"),
     ("copy", "proto client types"),
+    // Parses outside input, and is fuzzed.
+    ("documents", "os"),
     // Runs in the command and in the server, so it may only be a client.
-    ("import", "types runtime proto row-files client copy os"),
+    ("import", "types runtime proto row-files client copy documents os"),
     ("admin", "*"),
     ("commands", "types runtime proto meta client admin region"),
     // The only crate that knows Kubernetes.

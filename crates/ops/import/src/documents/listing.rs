@@ -7,30 +7,9 @@ use std::{
 };
 
 use anyhow::{Context, bail};
+use holdfast_documents::Format;
 
 use crate::Unreadable;
-
-/// The format of a document.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Format {
-    Text,
-    Markdown,
-    Html,
-    Pdf,
-}
-
-impl Format {
-    /// The format of the file of this name, if it is a document.
-    pub(crate) fn of(file: &Path) -> Option<Self> {
-        match &*file.extension()?.to_str()?.to_lowercase() {
-            "txt" | "text" => Some(Self::Text),
-            "md" | "markdown" => Some(Self::Markdown),
-            "html" | "htm" => Some(Self::Html),
-            "pdf" => Some(Self::Pdf),
-            _ => None,
-        }
-    }
-}
 
 /// A file that is split into passages.
 pub(crate) struct Document {
@@ -75,8 +54,9 @@ impl Listing {
                 }
                 None if Format::of(given).is_some() => listing.add(given, name),
                 None => bail!(
-                    "{} is no document: its name must end with .txt, .md, .html or .pdf",
-                    given.display()
+                    "{} is no document: its name must end with {}",
+                    given.display(),
+                    Format::ENDINGS
                 ),
             }
         }

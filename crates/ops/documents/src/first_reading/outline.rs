@@ -5,21 +5,10 @@ use std::rc::Rc;
 use anyhow::ensure;
 
 use super::cuts;
+use crate::{Passage, passage::PASSAGES_MAX};
 
-/// Maximum number of passages of one document. Each is a row with a vector, so a small file of many
-/// tiny sections would otherwise cost much memory and many calls to a model.
-const PASSAGES_MAX: usize = 50_000;
 /// A longer heading is shortened where it labels passages.
 const TITLE_CHARS_MAX: usize = 120;
-
-/// A part of a document that is searched by itself.
-pub(super) struct Passage {
-    /// The headings above the passage, from the outermost, separated by ` > `.
-    pub(super) heading: Rc<str>,
-    /// The page of a PDF file, from 1.
-    pub(super) page: Option<u32>,
-    pub(super) text: String,
-}
 
 /// A document that is being read. No passage reaches across a heading or a page break.
 pub(super) struct Outline {
@@ -133,7 +122,9 @@ impl Outline {
             let heading: Rc<str> = titles.join(" > ").into();
             for text in cuts::passages(&self.section, self.tokens_max).take(room) {
                 self.passages.push(Passage {
+                    title: Rc::default(),
                     heading: Rc::clone(&heading),
+                    context: Rc::default(),
                     page: self.page,
                     text: text.to_owned(),
                 });

@@ -4,9 +4,6 @@ use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 
 use super::{html, outline::Outline};
 
-/// Maximum size of a file. The parser builds a tree, which can take a hundred times as much.
-pub(super) const BYTES_MAX: u64 = 4 << 20;
-
 pub(super) fn read(text: &str, outline: &mut Outline) {
     let options = Options::ENABLE_TABLES
         | Options::ENABLE_STRIKETHROUGH

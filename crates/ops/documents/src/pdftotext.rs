@@ -12,10 +12,8 @@ use tokio::{
     time::timeout,
 };
 
-use super::{TEXT_BYTES_MAX, outline::Outline};
+use crate::format::TEXT_BYTES_MAX;
 
-/// Maximum size of a file.
-pub(super) const BYTES_MAX: u64 = 128 << 20;
 const CPU_SECONDS_MAX: u64 = 20;
 const MEMORY_BYTES_MAX: u64 = 1 << 30;
 /// How long a conversion may take on a busy machine.
@@ -25,29 +23,23 @@ const COMPLAINT_BYTES_MAX: u64 = 4 << 10;
 /// Readers of PDF accept the signature anywhere in this many bytes.
 const SIGNATURE_BYTES: usize = 1_024;
 
-/// Returns the number of pages without text.
-pub(super) fn read(pdf: &[u8], outline: &mut Outline) -> anyhow::Result<usize> {
+/// What the program prints with these options. A form feed ends each page.
+pub(crate) fn run(pdf: &[u8], options: &[&str]) -> anyhow::Result<String> {
     let start = &pdf[..pdf.len().min(SIGNATURE_BYTES)];
     ensure!(
         start.windows(5).any(|it| it == b"%PDF-"),
         "it does not begin like a PDF file"
     );
-    let converting = async { timeout(WAIT_MAX, Box::pin(convert(pdf))).await };
+    let converting = async { timeout(WAIT_MAX, Box::pin(convert(pdf, options))).await };
     let Ok(text) = Handle::current().block_on(converting) else {
         bail!("pdftotext has not ended within {WAIT_MAX:?}: divide the file");
     };
-    let mut empty_pages = 0;
-    // A form feed ends each page.
-    for (number, page) in (1..).zip(text?.split_terminator('\x0c')) {
-        outline.begin_page(number);
-        outline.add(page);
-        empty_pages += usize::from(page.trim().is_empty());
-    }
-    Ok(empty_pages)
+    text
 }
 
-async fn convert(pdf: &[u8]) -> anyhow::Result<String> {
+async fn convert(pdf: &[u8], options: &[&str]) -> anyhow::Result<String> {
     let spawned = Command::new("pdftotext")
+        .args(options)
         .args(["-enc", "UTF-8", "-", "-"])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

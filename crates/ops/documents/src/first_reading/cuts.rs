@@ -1,7 +1,5 @@
 //! Cuts a text into passages that a model reads completely.
 //!
-//! The model's tokenizer is on the server, so tokens are estimated, and rather too many than too few.
-//!
 //! A cut falls on the strongest break in the second half of the allowed length. Among equal breaks, a
 //! hash of the text before each decides. So after an edit, the cuts soon fall where they fell before,
 //! and the rest of a long section keeps its passages. Filling each passage to the limit would shift
@@ -9,14 +7,8 @@
 
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Tokens that a model needs for its markers and its prompt.
-const RESERVED_TOKENS: usize = 8;
-const LETTERS_PER_TOKEN: usize = 5;
-const DIGITS_PER_TOKEN: usize = 2;
-/// White space is no token. Counting long runs of it bounds the bytes of a passage.
-const SPACES_PER_TOKEN: usize = 8;
-/// A longer run of letters or digits is no word, and may be cut.
-const WORD_BYTES_MAX: usize = 20;
+use crate::tokens::{RESERVED_TOKENS, next_word};
+
 /// How many bytes before a break decide between equal breaks.
 const HASHED_BYTES: usize = 32;
 
@@ -38,18 +30,6 @@ pub(super) fn passages(mut text: &str, tokens_max: usize) -> impl Iterator<Item 
         (passage, text) = rest.split_at(first_cut(rest, tokens_max - RESERVED_TOKENS)?);
         Some(passage)
     })
-}
-
-/// Whether a text seems to have more than this many tokens.
-pub(crate) fn exceeds_tokens(mut text: &str, tokens_max: usize) -> bool {
-    let mut tokens = 0;
-    while tokens <= tokens_max
-        && let Some((bytes, more)) = next_word(text)
-    {
-        text = &text[bytes..];
-        tokens += more;
-    }
-    tokens > tokens_max
 }
 
 /// Where the first passage of a text ends. `None` if the text is empty.
@@ -82,30 +62,6 @@ fn first_cut(text: &str, tokens_max: usize) -> Option<usize> {
     let best = breaks.iter().filter(|(_, kind)| *kind == strongest);
     best.map(|(end, _)| *end)
         .max_by_key(|end| xxh3_64(&text.as_bytes()[end.saturating_sub(HASHED_BYTES)..*end]))
-}
-
-/// The bytes up to the end of the first word, number or other character, and their tokens. A
-/// character outside ASCII counts as a token, as it does in models for English.
-fn next_word(text: &str) -> Option<(usize, usize)> {
-    let word = text.trim_start();
-    let spaces = text.len() - word.len();
-    let first = word.chars().next()?;
-    let run = |is_part: fn(&u8) -> bool, per_token: usize| {
-        let bytes = word
-            .bytes()
-            .take(WORD_BYTES_MAX)
-            .take_while(is_part)
-            .count();
-        (bytes, bytes.div_ceil(per_token))
-    };
-    let (bytes, tokens) = if first.is_ascii_alphabetic() {
-        run(u8::is_ascii_alphabetic, LETTERS_PER_TOKEN)
-    } else if first.is_ascii_digit() {
-        run(u8::is_ascii_digit, DIGITS_PER_TOKEN)
-    } else {
-        (first.len_utf8(), 1)
-    };
-    Some((spaces + bytes, spaces / SPACES_PER_TOKEN + tokens))
 }
 
 fn break_at(text: &str, position: usize) -> Break {
