@@ -26,7 +26,7 @@ pub(crate) fn read(reader: &Reader, bytes: &[u8], format: Format) -> anyhow::Res
             html::read(&decode(bytes, encoding)?, &mut outline);
         }
         Format::Pdf => {
-            let text = pdftotext::run(bytes, &[])?;
+            let text = pdftotext::text(bytes)?;
             for (number, page) in (1..).zip(text.split_terminator('\x0c')) {
                 outline.begin_page(number);
                 outline.add(page);
@@ -55,3 +55,6 @@ fn decode(bytes: &[u8], fallback: Option<&'static Encoding>) -> anyhow::Result<S
     let text = text.context("it is binary, or not UTF-8: if it is text, give its --encoding")?;
     Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
 }
+
+#[cfg(test)]
+mod tests;

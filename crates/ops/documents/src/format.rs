@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use anyhow::ensure;
+
 use crate::Reading;
 
 /// Maximum size of a text or HTML file, and of the text in a PDF or Word file.
@@ -61,4 +63,14 @@ impl Format {
             Self::Pdf | Self::Word => 128 << 20,
         }
     }
+}
+
+/// Refuses a PDF or Word file that has this many bytes of text, if they are too many.
+pub(crate) fn check_text_size(bytes: usize) -> anyhow::Result<()> {
+    ensure!(
+        bytes as u64 <= TEXT_BYTES_MAX,
+        "it has more than {} MiB of text: divide it",
+        TEXT_BYTES_MAX >> 20
+    );
+    Ok(())
 }

@@ -1,4 +1,4 @@
-//! Reads the pages of a PDF file with the program `pdftotext`. A separate process can be limited in
+//! Runs the program `pdftotext` on a PDF file. A separate process can be limited in
 //! time and memory, and its crash costs only one document.
 
 use std::{io, os::unix::process::ExitStatusExt, process::Stdio, time::Duration};
@@ -6,13 +6,13 @@ use std::{io, os::unix::process::ExitStatusExt, process::Stdio, time::Duration};
 use anyhow::{Context, bail, ensure};
 use holdfast_os::{ProcessLimits, limit_child};
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
+    io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
     process::Command,
     runtime::Handle,
     time::timeout,
 };
 
-use crate::format::TEXT_BYTES_MAX;
+use crate::format::{TEXT_BYTES_MAX, check_text_size};
 
 const CPU_SECONDS_MAX: u64 = 20;
 const MEMORY_BYTES_MAX: u64 = 1 << 30;
@@ -23,21 +23,40 @@ const COMPLAINT_BYTES_MAX: u64 = 4 << 10;
 /// Readers of PDF accept the signature anywhere in this many bytes.
 const SIGNATURE_BYTES: usize = 1_024;
 
-/// What the program prints with these options. A form feed ends each page.
-pub(crate) fn run(pdf: &[u8], options: &[&str]) -> anyhow::Result<String> {
+type Take<'t> = &'t mut dyn FnMut(&str) -> anyhow::Result<()>;
+
+/// The text of a file, in which a form feed ends each page.
+pub(crate) fn text(pdf: &[u8]) -> anyhow::Result<String> {
+    let mut text = String::new();
+    let complaint = run(pdf, &[], &mut |line| {
+        text.push_str(line);
+        check_text_size(text.len())
+    })?;
+    refuse(complaint.filter(|_| text.trim().is_empty()))?;
+    Ok(text)
+}
+
+/// Hands each line that the program prints with these options to `take`. Returns its last complaint, which
+/// may be about a flaw that it has worked around.
+pub(crate) fn run(pdf: &[u8], options: &[&str], take: Take<'_>) -> anyhow::Result<Option<String>> {
     let start = &pdf[..pdf.len().min(SIGNATURE_BYTES)];
     ensure!(
         start.windows(5).any(|it| it == b"%PDF-"),
         "it does not begin like a PDF file"
     );
-    let converting = async { timeout(WAIT_MAX, Box::pin(convert(pdf, options))).await };
-    let Ok(text) = Handle::current().block_on(converting) else {
+    let converting = async { timeout(WAIT_MAX, Box::pin(convert(pdf, options, take))).await };
+    let Ok(complaint) = Handle::current().block_on(converting) else {
         bail!("pdftotext has not ended within {WAIT_MAX:?}: divide the file");
     };
-    text
+    complaint
 }
 
-async fn convert(pdf: &[u8], options: &[&str]) -> anyhow::Result<String> {
+/// Fails with the program's complaint, if there is one.
+pub(crate) fn refuse(complaint: Option<String>) -> anyhow::Result<()> {
+    complaint.map_or(Ok(()), |it| bail!("pdftotext can't read it: {it}"))
+}
+
+async fn convert(pdf: &[u8], options: &[&str], take: Take<'_>) -> anyhow::Result<Option<String>> {
     let spawned = Command::new("pdftotext")
         .args(options)
         .args(["-enc", "UTF-8", "-", "-"])
@@ -68,15 +87,17 @@ async fn convert(pdf: &[u8], options: &[&str]) -> anyhow::Result<String> {
         anyhow::Ok(())
     };
     let reading = async {
-        let mut text = Vec::new();
-        let mut output = output.take(TEXT_BYTES_MAX + 1);
-        output.read_to_end(&mut text).await?;
-        ensure!(
-            text.len() as u64 <= TEXT_BYTES_MAX,
-            "it has more than {} MiB of text: divide it",
-            TEXT_BYTES_MAX >> 20
-        );
-        Ok(String::from_utf8_lossy(&text).into_owned())
+        let mut output = BufReader::new(output);
+        let mut line = Vec::new();
+        loop {
+            line.clear();
+            let mut limited = (&mut output).take(TEXT_BYTES_MAX + 1);
+            if limited.read_until(b'\n', &mut line).await? == 0 {
+                return Ok(());
+            }
+            check_text_size(line.len())?;
+            take(&String::from_utf8_lossy(&line))?;
+        }
     };
     let listening = async {
         let mut complaints = Vec::new();
@@ -85,7 +106,7 @@ async fn convert(pdf: &[u8], options: &[&str]) -> anyhow::Result<String> {
         tokio::io::copy(&mut errors, &mut tokio::io::sink()).await?;
         anyhow::Ok(String::from_utf8_lossy(&complaints).into_owned())
     };
-    let ((), text, complaints) = tokio::try_join!(feeding, reading, listening)?;
+    let ((), (), complaints) = tokio::try_join!(feeding, reading, listening)?;
     let status = child.wait().await?;
     if let Some(signal) = status.signal() {
         bail!(
@@ -93,13 +114,10 @@ async fn convert(pdf: &[u8], options: &[&str]) -> anyhow::Result<String> {
             MEMORY_BYTES_MAX >> 20
         );
     }
-    // The program also complains about flaws that it works around.
     let complaint = complaints.lines().rfind(|it| it.contains("Error"));
-    let has_failed = !status.success() || (complaint.is_some() && text.trim().is_empty());
-    ensure!(
-        !has_failed,
-        "pdftotext can't read it: {}",
-        complaint.map_or_else(|| status.to_string(), str::to_owned)
-    );
-    Ok(text)
+    let complaint = complaint.map(str::to_owned);
+    if !status.success() {
+        refuse(complaint.clone().or_else(|| Some(status.to_string())))?;
+    }
+    Ok(complaint)
 }

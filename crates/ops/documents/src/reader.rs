@@ -5,7 +5,15 @@ use std::{fs::File, io::Read, path::Path};
 use anyhow::ensure;
 use encoding_rs::Encoding;
 
-use crate::{Format, Passage, first_reading};
+use crate::{
+    Format, Passage,
+    cuts::Lines,
+    decoding::{declared_in_html, decode},
+    first_reading, html, labels,
+    markdown::{self, Dialect},
+    outline::Outline,
+    pdf, rst, word,
+};
 
 /// A version of the rules by which documents become passages. The passages of a released reading never
 /// change, because a sync would embed them all again.
@@ -73,7 +81,37 @@ impl Reader {
     /// The file is damaged or beyond a limit.
     pub fn read(&self, bytes: &[u8], format: Format) -> anyhow::Result<Contents> {
         check_size(bytes.len() as u64, format)?;
-        first_reading::read(self, bytes, format)
+        match self.reading.max(format.since()) {
+            Reading::First => first_reading::read(self, bytes, format),
+            Reading::Second => self.second_reading(bytes, format),
+        }
+    }
+
+    fn second_reading(&self, bytes: &[u8], format: Format) -> anyhow::Result<Contents> {
+        let text = || decode(bytes, self.encoding);
+        let mut outline = Outline::default();
+        let mut empty_pages = 0;
+        match format {
+            Format::Text => outline.add_verbatim(&text()?),
+            Format::Markdown => markdown::read(&text()?, Dialect::GitHub, &mut outline)?,
+            Format::Mdx => markdown::read(&text()?, Dialect::Mdx, &mut outline)?,
+            Format::Rst => rst::read(&text()?, &mut outline)?,
+            Format::Html => {
+                let text = decode(bytes, declared_in_html(bytes).or(self.encoding))?;
+                html::read(&text, html::Source::Page, &mut outline)?;
+            }
+            Format::Pdf => empty_pages = pdf::read(bytes, &mut outline)?,
+            Format::Word => word::read(bytes, &mut outline)?,
+        }
+        let lines = if matches!(format, Format::Text | Format::Pdf) {
+            Lines::Wrapped
+        } else {
+            Lines::Meant
+        };
+        Ok(Contents {
+            passages: labels::passages(outline, self.tokens, lines)?,
+            empty_pages,
+        })
     }
 }
 

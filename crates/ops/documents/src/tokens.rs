@@ -15,7 +15,12 @@ const SPACES_PER_TOKEN: usize = 8;
 const WORD_BYTES_MAX: usize = 20;
 
 /// Whether a text seems to have more than this many tokens.
-pub fn exceeds_tokens(mut text: &str, tokens_max: usize) -> bool {
+pub fn exceeds_tokens(text: &str, tokens_max: usize) -> bool {
+    count(text, tokens_max) > tokens_max
+}
+
+/// The tokens of a text. Counting stops as soon as they are more than `tokens_max`.
+pub(crate) fn count(mut text: &str, tokens_max: usize) -> usize {
     let mut tokens = 0;
     while tokens <= tokens_max
         && let Some((bytes, more)) = next_word(text)
@@ -23,7 +28,19 @@ pub fn exceeds_tokens(mut text: &str, tokens_max: usize) -> bool {
         text = &text[bytes..];
         tokens += more;
     }
-    tokens > tokens_max
+    tokens
+}
+
+/// The longest beginning of a text that has at most this many tokens.
+pub(crate) fn first(text: &str, mut tokens_max: usize) -> &str {
+    let mut end = 0;
+    while let Some((bytes, tokens)) = next_word(&text[end..])
+        && tokens <= tokens_max
+    {
+        end += bytes;
+        tokens_max -= tokens;
+    }
+    &text[..end]
 }
 
 /// The bytes up to the end of the first word, number or other character, and their tokens. A
