@@ -3,6 +3,7 @@
 //! | module    | responsibility                                    |
 //! |-----------|---------------------------------------------------|
 //! | `lines`   | the lines of each page, from `pdftotext`          |
+//! | `seams`   | divides lines that run across two columns         |
 //! | `margins` | removes repeated headers and footers              |
 //! | `rows`    | the order of reading, and the rows of tables      |
 //! | `hyphens` | joins the words that the end of a line divides    |
@@ -11,6 +12,7 @@ mod hyphens;
 mod lines;
 mod margins;
 mod rows;
+mod seams;
 
 use std::collections::BTreeMap;
 
@@ -27,7 +29,7 @@ use rows::Row;
 const HEADING_SCALE: f32 = 1.15;
 const HEADING_BYTES_MAX: usize = 200;
 /// How many dotted lines make a page a table of contents.
-const CONTENTS_LINES_MIN: usize = 4;
+const CONTENTS_LINES_MIN: usize = 3;
 
 /// Returns the number of pages without text.
 pub(crate) fn read(pdf: &[u8], outline: &mut Outline) -> anyhow::Result<usize> {
@@ -53,7 +55,11 @@ fn write(mut file: File, outline: &mut Outline) {
     let heading_size_min = HEADING_SCALE * body_size(&file);
     margins::remove_repeated(&mut file.pages, heading_size_min);
     // A page on which code or a figure fills a column does not show that it has columns.
-    let in_columns = file.pages.iter().filter(|it| rows::has_columns(it)).count();
+    let in_columns = file
+        .pages
+        .iter()
+        .filter(|it| !rows::gutters(it).is_empty())
+        .count();
     let is_in_columns = 3 * in_columns > file.pages.len();
     let mut writer = Writer {
         outline,
@@ -62,10 +68,11 @@ fn write(mut file: File, outline: &mut Outline) {
     };
     for (number, page) in (1..).zip(&file.pages) {
         writer.outline.begin_page(number);
-        let mut rows = if is_in_columns || rows::has_columns(page) {
-            rows::in_columns(page)
+        let gutters = rows::gutters(page);
+        let mut rows = if is_in_columns && gutters.is_empty() {
+            rows::as_given(page)
         } else {
-            rows::from_the_top(page)
+            rows::in_order(page, &gutters)
         };
         if is_contents(&rows, file.pages.len()) {
             remove_contents(&mut rows);
@@ -160,7 +167,16 @@ enum Kind {
 
 impl Writer<'_> {
     fn write_page(&mut self, rows: &[Row<'_>]) {
-        let kinds = Vec::from_iter(rows.iter().map(|it| (self.kind_of(it), it)));
+        let mut kinds = Vec::from_iter(rows.iter().map(|it| (self.kind_of(it), it)));
+        // A smaller line such as "Chapter 2" belongs to the heading below it.
+        if let [
+            (Kind::Heading { level }, _),
+            (Kind::Heading { level: below }, _),
+            ..,
+        ] = &mut kinds[..]
+        {
+            *level = (*level).min(*below);
+        }
         for group in kinds.chunk_by(|one, other| one.0 == other.0) {
             let lines = group.iter().flat_map(|(_, row)| row.lines());
             match group[0].0 {

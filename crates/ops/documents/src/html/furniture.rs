@@ -23,7 +23,11 @@ pub(super) struct Content {
     letters: u32,
     /// The letters in links within the site.
     linked_letters: u32,
+    /// The letters that are neither in a link nor in a subheading.
+    prose_letters: u32,
     links: u32,
+    /// Whether it has a part that is named like navigation, and has only links.
+    has_menu: bool,
     has_pager_link: bool,
     /// Whether it has more than the signs by which pages offer a link to a heading.
     pub(super) has_text: bool,
@@ -100,6 +104,8 @@ pub(super) fn seems_navigation(element: &Element, place: Place) -> bool {
         // The heading of an article is often a link in a header.
         Mark::Suspect if content.has_heading && content.links < 3 => false,
         Mark::Bar | Mark::Suspect => is_linked(50),
+        // A sidebar: a menu, and besides it only links under headings.
+        _ if content.has_menu && content.prose_letters == 0 && element.name() == "div" => true,
         _ if is_pager && is_short => is_linked(50),
         _ => is_list && content.links >= LIST_LINKS_MIN && is_linked(90),
     }
@@ -113,8 +119,10 @@ impl Content {
                 // The icons of a font.
                 || ('\u{e000}'..='\u{f8ff}').contains(&c)
         };
+        let letters = text.chars().filter(|c| c.is_alphabetic()).count() as u32;
         Self {
-            letters: text.chars().filter(|c| c.is_alphabetic()).count() as u32,
+            letters,
+            prose_letters: letters,
             has_text: !text.chars().all(is_sign),
             ..Self::default()
         }
@@ -132,8 +140,21 @@ impl Content {
                 self.linked_letters = self.letters;
                 self.has_pager_link |= element.mark == Mark::PagerLink;
             }
-            Mark::None | Mark::Navigation | Mark::Bar | Mark::Suspect | Mark::Layout => {}
+            Mark::None
+            | Mark::ForeignLink
+            | Mark::Navigation
+            | Mark::Bar
+            | Mark::Suspect
+            | Mark::Layout => {}
         }
+        let is_link = matches!(
+            element.mark,
+            Mark::Link | Mark::PagerLink | Mark::ForeignLink
+        );
+        if is_link || element.heading_level().is_some_and(|it| it > 1) {
+            self.prose_letters = 0;
+        }
+        self.has_menu |= element.mark == Mark::Suspect && self.links > 0 && self.prose_letters == 0;
         self.has_heading |= element.heading_level().is_some();
         self.has_table |= element.name() == "table";
         self.has_code |= element.name() == "pre";
@@ -144,7 +165,9 @@ impl Content {
     fn add(&mut self, other: Self) {
         self.letters += other.letters;
         self.linked_letters += other.linked_letters;
+        self.prose_letters += other.prose_letters;
         self.links += other.links;
+        self.has_menu |= other.has_menu;
         self.has_pager_link |= other.has_pager_link;
         self.has_text |= other.has_text;
         self.has_main |= other.has_main;

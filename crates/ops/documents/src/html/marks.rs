@@ -15,6 +15,16 @@ pub(super) const ATTRIBUTES: [&str; 9] = [
     "accesskey",
 ];
 
+/// The classes and ids of what every page of a site repeats.
+const BAR_NAMES: [&str; 7] = [
+    "footer",
+    "masthead",
+    "navbar",
+    "navfooter",
+    "navheader",
+    "noindex",
+    "nosearch",
+];
 /// Words in a class or an id that name navigation. They may also name a topic, so they only raise suspicion.
 const NAVIGATION_WORDS: [&str; 15] = [
     "header",
@@ -61,6 +71,8 @@ pub(super) enum Mark {
     Layout,
     /// A link to a place in this site.
     Link,
+    /// A link to another site.
+    ForeignLink,
     /// A link to the next, the previous or the parent page.
     PagerLink,
 }
@@ -99,9 +111,11 @@ impl Mark {
             ("header" | "aside", _) | (_, "complementary") => Self::Suspect,
             ("table", "presentation" | "none") => Self::Layout,
             ("a", _) => Self::of_link(get("href"), get("rel"), get("accesskey")),
-            ("div" | "section" | "table" | "ul" | "ol" | "dl" | "p" | "form" | "details", _) => {
-                Self::of_names(classes().chain(get("id")))
-            }
+            (
+                "div" | "section" | "table" | "ul" | "ol" | "dl" | "p" | "form" | "details"
+                | "address",
+                _,
+            ) => Self::of_names(classes().chain(get("id"))),
             _ => Self::None,
         }
     }
@@ -109,8 +123,13 @@ impl Mark {
     fn of_link(address: Option<&str>, relation: Option<&str>, key: Option<&str>) -> Self {
         if matches!(relation, Some("next" | "prev" | "up")) || matches!(key, Some("n" | "p")) {
             Self::PagerLink
-        } else if address.is_some_and(|it| !it.contains("//") && !it.starts_with("mailto:")) {
-            Self::Link
+        } else if let Some(address) = address {
+            let is_foreign = address.contains("//") || address.starts_with("mailto:");
+            if is_foreign {
+                Self::ForeignLink
+            } else {
+                Self::Link
+            }
         } else {
             Self::None
         }
@@ -124,9 +143,7 @@ impl Mark {
                 .iter()
                 .find_map(|it| name.strip_prefix(it));
             let part = part.map_or(&*name, |it| it.trim_start_matches(['-', '_']));
-            if matches!(part, "footer" | "navheader" | "navfooter" | "navbar")
-                || part.starts_with("breadcrumb")
-            {
+            if BAR_NAMES.contains(&part) || part.starts_with("breadcrumb") {
                 return Self::Bar;
             }
             let is_suspect = |word: &str| {

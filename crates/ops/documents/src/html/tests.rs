@@ -55,6 +55,10 @@ fn navigation_is_left_out() {
             links(3, "#a")
         ),
         &format!("<ul>{}</ul>", links(10, "a.html")),
+        &format!(
+            "<div><ul id=toc>{}</ul><h3>Help</h3><a href=//a.example>Bugs</a></div>",
+            links(3, "#a")
+        ),
     ] {
         check(format!("<p>Text</p>{navigation}"), &["Text"]);
     }

@@ -3,10 +3,13 @@
 use anyhow::ensure;
 use quick_xml::escape::unescape;
 
+use super::seams::{self, Seam};
 use crate::{format::check_text_size, pdftotext};
 
 /// Maximum number of lines and pages.
 const LINES_MAX: usize = 1_000_000;
+/// How much text a line of prose has at least.
+pub(super) const LONG_LINE_BYTES: usize = 25;
 
 /// A rectangle in points, from the top left of the page.
 #[derive(Clone, Copy, Default)]
@@ -108,6 +111,8 @@ struct Parser {
     block: usize,
     line: Option<Line>,
     last_word: Area,
+    /// The wide gaps on the current page.
+    seams: Vec<Seam>,
     lines: usize,
     text_bytes: usize,
 }
@@ -133,7 +138,12 @@ impl Parser {
             }
             self.lines += 1;
         } else if tag == "</block>" {
-            self.block += 1;
+            self.block += 2;
+        } else if tag == "</page>" {
+            if let Some(page) = self.file.pages.last_mut() {
+                seams::divide(&mut page.lines, &self.seams);
+            }
+            self.seams.clear();
         } else if tag.starts_with("<page ") {
             let _width = number();
             self.file.pages.push(Page {
@@ -174,6 +184,14 @@ impl Parser {
             if is_touching && is_raised && joins_words {
                 line.text.push('^');
             } else if !is_touching || (joins_words && changes_size && word.is_ascii()) {
+                if area.left - before.right > 0.6 * before.height() {
+                    self.seams.push(Seam {
+                        line: self.file.pages.last().map_or(0, |it| it.lines.len()),
+                        byte: line.text.len(),
+                        left: before.right,
+                        right: area.left,
+                    });
+                }
                 line.text.push(' ');
             }
         }

@@ -9,6 +9,8 @@ use super::{
 
 /// The share of a page's height in which a header or a footer lies.
 const MARGIN: f32 = 0.18;
+/// A line this close to the edge needs no gap to set it apart.
+const EDGE: f32 = 0.035;
 /// On how many pages a line must be, unless the file has only two.
 const REPEATS_MIN: usize = 3;
 
@@ -22,19 +24,25 @@ enum Pattern {
 
 /// Removes the repeated lines of at most `size_max`. Larger ones are headings.
 pub(super) fn remove_repeated(pages: &mut [Page], size_max: f32) {
-    let mut counts: HashMap<(i32, Pattern), usize> = HashMap::new();
+    let mut pages_with: HashMap<(i32, Pattern), Vec<i64>> = HashMap::new();
     for (number, page) in (1..).zip(&*pages) {
         for line in margin_bands(page).iter().flatten() {
             for key in keys(line, number) {
-                *counts.entry(key).or_default() += 1;
+                let numbers = pages_with.entry(key).or_default();
+                numbers.extend((numbers.last() != Some(&number)).then_some(number));
             }
         }
     }
     let repeats_min = pages.len().clamp(2, REPEATS_MIN);
     for (number, page) in (1..).zip(pages) {
+        // Left and right pages may differ, so the next repetition is up to two pages away.
+        let is_repeated = |key: &(i32, Pattern)| {
+            let is_on = |distance: i64| pages_with[key].binary_search(&(number + distance)).is_ok();
+            pages_with[key].len() >= repeats_min && [-2, -1, 1, 2].into_iter().any(is_on)
+        };
         let repeated = |line: &Line| {
             let keys = keys(line, number).into_iter();
-            Vec::from_iter(keys.filter(|it| line.size <= size_max && counts[it] >= repeats_min))
+            Vec::from_iter(keys.filter(|it| line.size <= size_max && is_repeated(it)))
         };
         let is_furniture = |band: &Vec<&Line>| {
             let is_numbered = |it: &(i32, Pattern)| matches!(it.1, Pattern::Numbered(..));
@@ -53,11 +61,13 @@ pub(super) fn remove_repeated(pages: &mut [Page], size_max: f32) {
 
 /// The one or two bands at the top and at the bottom that a gap sets apart from the body.
 fn margin_bands(page: &Page) -> Vec<Vec<&Line>> {
-    let bands = rows::bands(page);
+    let bands = rows::bands(&page.lines);
     let area = |band: &Vec<&Line>| Area::around(band.iter().copied());
     let has_gap_above = |place: &usize| {
         let (above, below) = (area(&bands[place - 1]), area(&bands[*place]));
-        below.top - above.bottom > 0.8 * above.height().min(below.height())
+        let is_at_edge =
+            above.bottom < EDGE * page.height || below.top > (1.0 - EDGE) * page.height;
+        is_at_edge || below.top - above.bottom > 0.8 * above.height().min(below.height())
     };
     let count = bands.len();
     let header_end = (1..count.min(3)).rfind(has_gap_above).unwrap_or(0);
@@ -79,7 +89,8 @@ fn keys(line: &Line, page: i64) -> Vec<(i32, Pattern)> {
     let text = &line.text;
     let mut patterns = vec![Pattern::Text(text.clone())];
     let letters = String::from_iter(text.chars().filter(|c| c.is_alphabetic()));
-    let numbers = text.split(|c: char| !c.is_ascii_digit());
+    // The number of a section, such as 2.1, is not that of a page.
+    let numbers = text.split(|c: char| !c.is_ascii_digit() && c != '.');
     for number in numbers.filter_map(|it| it.parse::<u16>().ok()).take(4) {
         let ahead = i64::from(number) - page;
         // Words with a number far from that of the page rather count something else.

@@ -2,10 +2,12 @@
 //!
 //! `pdftotext` reads column after column. That is right for columns of prose, and wrong for a table.
 
-use super::lines::{Area, Line, Page};
+use super::lines::{Area, LONG_LINE_BYTES, Line, Page};
 
 /// A page with more lines is a drawing rather than a table, and comparing them all would take long.
 const LINES_MAX: usize = 1_000;
+/// Blocks that begin less far apart, in points, are in one column.
+const INDENTATION_MAX: f32 = 60.0;
 
 /// Lines that stand side by side, or a single one.
 pub(super) struct Row<'p> {
@@ -43,6 +45,17 @@ impl<'p> Row<'p> {
         Self { cells }
     }
 
+    /// Whether this row is the first line of a cell that is higher than its neighbours below.
+    fn is_top_of_cell_in(&self, below: &[&Line]) -> bool {
+        let [cell] = &self.cells[..] else {
+            return false;
+        };
+        let area = Area::around(cell.iter().copied());
+        let is_next =
+            |it: &&Line| it.area.shares_columns(area) && it.area.top - area.bottom < 0.4 * it.size;
+        below.iter().any(|it| it.area.right < area.left) && below.iter().any(is_next)
+    }
+
     /// Whether the lines below this row are further lines of its cells.
     fn is_continued_by(&self, below: &[&Line], prose: &[usize]) -> bool {
         let cell_above = |line: &Line| {
@@ -65,51 +78,54 @@ impl<'p> Row<'p> {
     }
 }
 
-/// Whether a page has blocks of prose side by side.
-pub(super) fn has_columns(page: &Page) -> bool {
+/// Where the second and each further column of prose begins, from the left.
+pub(super) fn gutters(page: &Page) -> Vec<f32> {
     let areas = Vec::from_iter(prose_blocks(page).take(LINES_MAX).map(Area::around));
-    let are_columns = |one: Area, other: Area| {
-        one.is_beside(other)
-            && one.width().min(other.width()) > 0.7 * one.width().max(other.width())
+    let follows_column = |area: &&Area| {
+        areas.iter().any(|left| {
+            let is_as_wide = left.width().min(area.width()) > 0.7 * left.width().max(area.width());
+            left.left < area.left && left.is_beside(**area) && is_as_wide
+        })
     };
-    areas
-        .iter()
-        .any(|one| areas.iter().any(|other| are_columns(*one, *other)))
+    let mut gutters = Vec::from_iter(areas.iter().filter(follows_column).map(|it| it.left - 1.0));
+    gutters.sort_by(f32::total_cmp);
+    gutters.dedup_by(|indented, first| *indented - *first < INDENTATION_MAX);
+    gutters
 }
 
 /// Each line as a row, in the order of `pdftotext`.
-pub(super) fn in_columns(page: &Page) -> Vec<Row<'_>> {
+pub(super) fn as_given(page: &Page) -> Vec<Row<'_>> {
     page.lines.iter().map(Row::single).collect()
 }
 
-/// The rows from the top to the bottom, and then what is written sideways.
-pub(super) fn from_the_top(page: &Page) -> Vec<Row<'_>> {
+/// The rows of each column from the top, and then what is written sideways. A line across the columns
+/// comes after all that is above it.
+pub(super) fn in_order<'p>(page: &'p Page, gutters: &[f32]) -> Vec<Row<'p>> {
     if page.lines.len() > LINES_MAX {
-        return in_columns(page);
+        return as_given(page);
     }
+    let column_at = |place: f32| gutters.partition_point(|it| *it <= place);
+    // Some lines of a column reach a little into the gutter.
+    let is_across =
+        |it: &&Line| column_at(it.area.left + it.size) < column_at(it.area.right - it.size);
     let prose = Vec::from_iter(prose_blocks(page).map(|it| it[0].block));
-    let mut rows: Vec<Row<'_>> = Vec::new();
-    for mut band in bands(page) {
-        // A cell that is higher than its neighbours may begin above them.
-        let is_top_of_cell = |row: &mut Row<'_>| match row.cells[..] {
-            [ref cell] if band.len() > 1 => {
-                let is_same = |it: &&Line| it.block == cell[0].block;
-                let first = band.iter().map(|it| it.area.left).fold(f32::MAX, f32::min);
-                let below = band
-                    .iter()
-                    .filter(|it| it.area.shares_columns(cell[0].area));
-                band.iter().any(is_same)
-                    && cell[0].area.left > first + cell[0].size
-                    && below.clone().all(is_same)
+    let bands = bands(&page.lines);
+    let mut rows = Vec::new();
+    for zone in
+        bands.chunk_by(|one, other| one.iter().any(is_across) == other.iter().any(is_across))
+    {
+        let is_divided = !zone[0].iter().any(is_across);
+        let column_of = |it: &Line| {
+            if is_divided {
+                column_at(it.area.left + it.size)
+            } else {
+                0
             }
-            _ => false,
         };
-        if let Some(above) =
-            rows.pop_if(|it| it.is_continued_by(&band, &prose) || is_top_of_cell(it))
-        {
-            band.extend(above.lines());
+        for column in 0..=gutters.len() {
+            let lines = zone.iter().flatten().filter(|it| column_of(it) == column);
+            rows.extend(from_the_top(lines.copied(), &prose));
         }
-        rows.push(Row::of(band));
     }
     rows.extend(
         page.lines
@@ -120,9 +136,33 @@ pub(super) fn from_the_top(page: &Page) -> Vec<Row<'_>> {
     rows
 }
 
+fn from_the_top<'p>(lines: impl Iterator<Item = &'p Line>, prose: &[usize]) -> Vec<Row<'p>> {
+    let mut rows: Vec<Row<'_>> = Vec::new();
+    let mut bands = bands(lines).into_iter().peekable();
+    while let Some(mut band) = bands.next() {
+        let area = Area::around(band.iter().copied());
+        let below = bands.peek().map(|it| Area::around(it.iter().copied()));
+        let is_continued = |row: &mut Row<'_>| {
+            let gap = area.top - Area::around(row.lines()).bottom;
+            let is_nearer_below =
+                below.is_some_and(|it| it.top - area.bottom < gap - 0.1 * band[0].size);
+            !is_nearer_below && row.is_continued_by(&band, prose)
+        };
+        if let Some(above) = rows.pop_if(is_continued) {
+            band.extend(above.lines());
+        } else if band.len() > 1 {
+            while let Some(above) = rows.pop_if(|it| it.is_top_of_cell_in(&band)) {
+                band.extend(above.lines());
+            }
+        }
+        rows.push(Row::of(band));
+    }
+    rows
+}
+
 /// The groups of upright lines that stand side by side, from the top.
-pub(super) fn bands(page: &Page) -> Vec<Vec<&Line>> {
-    let mut lines = Vec::from_iter(page.lines.iter().filter(|it| !it.is_turned()));
+pub(super) fn bands<'p>(lines: impl IntoIterator<Item = &'p Line>) -> Vec<Vec<&'p Line>> {
+    let mut lines = Vec::from_iter(lines.into_iter().filter(|it| !it.is_turned()));
     lines.sort_by(|one, other| one.area.top.total_cmp(&other.area.top));
     let mut bands: Vec<Vec<&Line>> = Vec::new();
     for line in lines {
@@ -140,7 +180,8 @@ fn prose_blocks(page: &Page) -> impl Iterator<Item = &[Line]> {
     let blocks = page.lines.chunk_by(|one, other| one.block == other.block);
     blocks.filter(|block| {
         let width = Area::around(*block).width();
-        let is_full = |it: &&Line| it.text.len() >= 25 && it.area.width() > 0.85 * width;
+        let is_full =
+            |it: &&Line| it.text.len() >= LONG_LINE_BYTES && it.area.width() > 0.85 * width;
         let wrapped = &block[..block.len() - 1];
         wrapped.len() >= 2 && 5 * wrapped.iter().filter(is_full).count() >= 4 * wrapped.len()
     })

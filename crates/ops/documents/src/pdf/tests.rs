@@ -27,6 +27,7 @@ fn check(pages: &[Vec<Block<'_>>], expect: &[&str]) {
             }
             output += "</block>\n";
         }
+        output += "</page>\n";
     }
     let mut outline = Outline::default();
     write(File::parse(&output), &mut outline);
@@ -91,6 +92,28 @@ fn columns_of_prose_are_read_one_after_the_other() {
     let right = ["the right column has lines as well"; 3].join("\n");
     let page = vec![body(&left), (320.0, 200.0, 10.0, &right)];
     check(&[page], &[&format!("{left}\n\n{right}")]);
+}
+
+#[test]
+fn lines_across_a_narrow_gutter_are_divided() {
+    let [left, right] = [
+        "the left column has lines of prose",
+        "the right column has lines as well",
+    ];
+    let both = vec![format!("{left}  {right}"); 5].join("\n");
+    let apart = [left, right].map(|it| [it; 5].join("\n")).join("\n\n");
+    check(&[vec![body(&both)]], &[&apart]);
+}
+
+#[test]
+fn a_cell_may_begin_above_its_neighbour() {
+    let page = vec![
+        body("a"),
+        (200.0, 200.0, 10.0, "one"),
+        (50.0, 228.0, 10.0, "b"),
+        (200.0, 216.0, 10.0, "two\nthree\nfour"),
+    ];
+    check(&[page], &["a | one\nb | two three four"]);
 }
 
 #[test]

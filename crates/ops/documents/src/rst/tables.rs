@@ -3,7 +3,7 @@
 use super::{after_marker, dedented, hanging, indented};
 use crate::scripts::is_wide;
 
-/// Further columns of a simple table share a cell.
+/// Further columns of a drawn table share a cell.
 const COLUMNS_MAX: usize = 30;
 
 #[derive(Default)]
@@ -50,14 +50,24 @@ impl Table {
             .count();
         let mut table = Self::default();
         let mut row = Vec::new();
+        // A bar elsewhere in a line is text.
+        let edges = Vec::from_iter(placed(lines[0]).filter(|it| it.2 == '+').map(|it| it.0));
         for line in &lines[..count] {
             let has_border = line.contains("+--") || line.contains("+==") || line.starts_with('+');
-            let is_edge = |c: char| c == '|' || (has_border && c == '+');
-            let inner = line[1..].strip_suffix(is_edge).unwrap_or(&line[1..]);
-            for (column, text) in inner.split(is_edge).enumerate() {
+            let is_edge = |(place, _, c): &(usize, usize, char)| {
+                (*c == '|' && edges.binary_search(place).is_ok()) || (has_border && *c == '+')
+            };
+            let inner = line[1..]
+                .strip_suffix('|')
+                .map_or(*line, |it| &line[..=it.len()]);
+            let ends = placed(inner).skip(1).filter(is_edge).map(|it| it.1);
+            let mut start = 1;
+            for (column, end) in ends.chain([inner.len()]).enumerate() {
+                let text = inner.get(start..end).unwrap_or_default();
                 if !(has_border && is_made_of(text, "-=")) {
-                    cell(&mut row, column).extend([text, "\n"]);
+                    cell(&mut row, column.min(COLUMNS_MAX)).extend([text, "\n"]);
                 }
+                start = end + 1;
             }
             if has_border {
                 table.end_row(&mut row);
@@ -140,6 +150,15 @@ fn items<'l, 't>(mut lines: &'l [&'t str]) -> impl Iterator<Item = Vec<&'t str>>
         (below, lines) = rest.split_at(indented(rest));
         let text = after_marker(first).unwrap_or(first);
         Some(hanging(text, below, usize::MAX))
+    })
+}
+
+/// The characters of a line, each after its column and its byte.
+fn placed(line: &str) -> impl Iterator<Item = (usize, usize, char)> {
+    line.char_indices().scan(0, |column, (byte, c)| {
+        let start = *column;
+        *column += 1 + usize::from(is_wide(c));
+        Some((start, byte, c))
     })
 }
 

@@ -57,6 +57,14 @@ fn directives_give_their_text() {
 }
 
 #[test]
+fn a_bar_in_a_cell_is_text() {
+    check(
+        "+---------+---+\n| ``a|b`` | c |\n+---------+---+",
+        &["a|b | c"],
+    );
+}
+
+#[test]
 fn each_kind_of_table_gives_rows() {
     for table in [
         "+---+---+\n| a | b |\n+===+===+\n| 1 | 2 |\n|   | 3 |\n+---+---+",
