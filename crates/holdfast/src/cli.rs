@@ -293,7 +293,7 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: ConfigCommand,
     },
-    /// Convert an uploaded workbook or Arrow file. A server runs this itself.
+    /// Convert an uploaded workbook, Arrow file or document. A server runs this itself.
     #[command(hide = true)]
     Convert(crate::import::ConvertFlags),
     /// Print a script that completes the commands and flags of holdfast in a shell.

@@ -9,17 +9,18 @@ use std::{
 
 use anyhow::{Context, bail};
 use clap::Args;
-use holdfast_admin::text::Table;
-use holdfast_client::server::Server;
+use holdfast_admin::{import_code_of, text::Table};
+use holdfast_client::server::{Server, Unreachable};
 use holdfast_commands::{ConfirmFlags, RemoteFlags, print, split_collection};
 use holdfast_import::{
-    Changes, Conversions, Event, Local, Options, Plan, Report, STANDARD_INPUT, Stage, Unreadable,
-    collection_name, upload::Conversion,
+    Changes, Conversions, Event, Local, Options, Patterns, Plan, Report, STANDARD_INPUT, Stage,
+    collection_name, cut_here, upload::Conversion,
 };
 use holdfast_meta::DEFAULT_DATABASE;
 use holdfast_runtime::{MemoryBudget, escape};
-use holdfast_types::{counted, shell::Commands};
+use holdfast_types::{Failure, counted, shell::Commands};
 use indicatif::{ProgressBar, ProgressStyle};
+use serde_json::json;
 
 /// The import's memory budget in bytes. Rows and file pages that need too large a share of it are
 /// refused.
@@ -28,7 +29,7 @@ const MEMORY_BUDGET: u64 = 4 << 30;
 #[derive(Debug, Args)]
 pub(crate) struct ImportFlags {
     /// Parquet, CSV, Excel, JSON, JSON Lines, Arrow, NumPy or .fvecs files on this machine, or folders with them. Or
-    /// text, Markdown, HTML and PDF documents, which are split into passages. A dash stands for standard input.
+    /// text, Markdown, MDX, reStructuredText, HTML, PDF and Word documents, which are split into passages. A dash stands for standard input.
     #[arg(value_name = "FILE|FOLDER", required = true)]
     paths: Vec<PathBuf>,
     /// The collection, which is created unless it exists. Without this, it is named after the first file
@@ -44,7 +45,7 @@ pub(crate) struct ImportFlags {
     #[command(flatten)]
     confirm: ConfirmFlags,
     /// Make the collection, namespace or partition equal to the files: write what differs, and delete the
-    /// other rows. Asks before it deletes most rows.
+    /// other rows. The passages of other folders stay. Asks before it deletes most rows.
     #[arg(long, conflicts_with = "replace")]
     sync: bool,
     /// Let a sync clear the fields and dynamic keys that the files lack. Without this, they keep their values.
@@ -71,6 +72,32 @@ pub(crate) struct ImportFlags {
     /// The most tokens in a passage of a document. By default 256, or what the collection had before.
     #[arg(long, value_name = "NUMBER")]
     passage_tokens: Option<usize>,
+    /// The rules by which documents become passages: 1 for those of release 0.6.0, or 2. By default, what the
+    /// collection had before, or else the latest.
+    #[arg(long, value_name = "NUMBER")]
+    reading: Option<u32>,
+    /// The name with which the paths of a folder's documents begin, if it is not the folder's own.
+    #[arg(long = "as", value_name = "NAME")]
+    folder_name: Option<String>,
+    /// Read only the documents that match this pattern, such as '*.md' or guides/. Can be given several times. The
+    /// collection remembers the patterns of each folder, and an empty one removes them.
+    #[arg(long, value_name = "PATTERN")]
+    include_path: Vec<String>,
+    /// Leave out the documents and folders that match this pattern, such as drafts/. It is remembered likewise.
+    #[arg(long, value_name = "PATTERN")]
+    exclude_path: Vec<String>,
+    /// Also read the documents that .gitignore names. The collection remembers that.
+    #[arg(long)]
+    no_gitignore: bool,
+    /// Leave them out again.
+    #[arg(long, conflicts_with = "no_gitignore")]
+    gitignore: bool,
+    /// Answer in JSON Lines, as an upload does. This is for the Python package.
+    #[arg(long, hide = true)]
+    json_lines: bool,
+    /// The database, unless --collection names one. This is for the Python package too.
+    #[arg(long, hide = true)]
+    default_database: Option<String>,
     /// Where the rows are within a JSON value, such as hits.hits, or . for an object of columns.
     #[arg(long, value_name = "PATH")]
     rows: Option<String>,
@@ -152,16 +179,26 @@ pub(crate) struct ConvertFlags {
     /// A column whose values are not needed.
     #[arg(long)]
     exclude: Vec<String>,
+    /// The reading of a document.
+    #[arg(long, requires = "passage_tokens")]
+    reading: Option<u32>,
+    /// The size of its passages.
+    #[arg(long, requires = "reading")]
+    passage_tokens: Option<usize>,
 }
 
 /// Runs `holdfast convert`.
 pub(crate) fn convert(flags: &ConvertFlags) -> anyhow::Result<()> {
+    let file = stdin().as_fd().try_clone_to_owned()?.into();
+    if let Some((reading, tokens)) = flags.reading.zip(flags.passage_tokens) {
+        return cut_here(&flags.name, file, reading, tokens);
+    }
     let conversion = Conversion {
         name: &flags.name,
         sheet: flags.sheet.as_deref(),
         excluded: &flags.exclude,
     };
-    conversion.run_here(stdin().as_fd().try_clone_to_owned()?.into())
+    conversion.run_here(file)
 }
 
 /// Parses `NAME=VALUE`, where the value may contain `=`.
@@ -181,12 +218,25 @@ pub(crate) async fn run(
     remote: &RemoteFlags,
     flags: ImportFlags,
 ) -> anyhow::Result<(String, anyhow::Result<()>)> {
-    let server = remote.connect_to_milvus_api().await?;
+    let as_lines = flags.json_lines;
+    let failed = |code: &str, error: anyhow::Error| {
+        if !as_lines {
+            return Err(error);
+        }
+        let line = json!({ "failed": { "code": code, "message": format!("{error:#}") } });
+        Ok((format!("{line}\n"), Err(error)))
+    };
+    let server = match remote.connect_to_milvus_api().await {
+        Ok(server) => server,
+        Err(error) if error.is::<Unreachable>() => return failed("unavailable", error),
+        Err(error) => return failed("unauthenticated", error),
+    };
     let as_json = remote.json;
     let commands = remote.commands();
     let importing = tokio::task::spawn_blocking(move || import(&server, flags, &commands, as_json));
     // The Parquet decoder panics on some corrupt input.
-    importing.await.context("a file is damaged")?
+    let outcome = importing.await.context("a file is damaged").flatten();
+    outcome.or_else(|error| failed(import_code_of(&error), error))
 }
 
 fn import(
@@ -211,7 +261,7 @@ fn import(
     };
     let (database, collection) = split_collection(&name);
     let options = Options {
-        database: database.map(str::to_owned),
+        database: database.map(str::to_owned).or(flags.default_database),
         collection: Some(collection.to_owned()),
         partition: flags.partition,
         namespace: flags.namespace,
@@ -255,10 +305,20 @@ fn import(
         conversions,
         documents: flags.documents,
         passage_tokens: flags.passage_tokens,
+        reading: flags.reading,
+        folder_name: flags.folder_name,
+        patterns: Patterns {
+            include: flags.include_path,
+            exclude: flags.exclude_path,
+            gitignore: (flags.gitignore || flags.no_gitignore).then_some(flags.gitignore),
+        },
         sync: flags.sync,
         commands,
         confirm: &|effect| {
             bar.suspend(|| {
+                if flags.json_lines && !flags.confirm.yes {
+                    bail!("{effect} Nothing was changed, because that needs a confirmation");
+                }
                 writeln!(stderr(), "{}", escape::lines(effect, "\n"))?;
                 flags.confirm.require().map(drop)
             })
@@ -267,6 +327,10 @@ fn import(
     };
     let report = local.run(server, &options, &budget, &|event| {
         match event {
+            _ if flags.json_lines => {
+                let line = print(&format!("{}\n", json!(event)));
+                line.map_err(|error| Failure::internal(error.to_string()))?;
+            }
             Event::Progress { stage, rows, total } => {
                 if current.replace(Some(stage)) != Some(stage) {
                     bar.set_style(style(stage));
@@ -291,17 +355,14 @@ fn import(
     });
     bar.finish_and_clear();
     let report = report?;
-    let output = if as_json {
+    let outcome = report.check_complete();
+    let output = if flags.json_lines {
+        let damage = Vec::from_iter(outcome.as_ref().err().map(ToString::to_string));
+        format!("{}\n", json!({ "done": report, "damage": damage }))
+    } else if as_json {
         serde_json::to_string_pretty(&report)? + "\n"
     } else {
-        notes(&report.plan.notes[notes_shown.get()..]) + &outcome(&report)
-    };
-    let outcome = match (
-        Unreadable::refuse(&report.unreadable),
-        report.refused.refuse(),
-    ) {
-        (Err(unreadable), Err(refused)) => Err(anyhow::anyhow!("{unreadable}\n{refused}")),
-        (unreadable, refused) => unreadable.and(refused),
+        notes(&report.plan.notes[notes_shown.get()..]) + &summary(&report)
     };
     Ok((output, outcome))
 }
@@ -351,7 +412,7 @@ fn notes(notes: &[String]) -> String {
     notes.iter().flat_map(|it| ["Note: ", it, "\n"]).collect()
 }
 
-fn outcome(report: &Report) -> String {
+fn summary(report: &Report) -> String {
     let Report {
         plan,
         written,

@@ -237,6 +237,22 @@ def test_a_file_becomes_a_collection_and_a_file_again(page, open_server, tmp_pat
     client.close()
 
 
+def test_documents_become_passages(page, open_server, tmp_path):
+    client = books(open_server, "documents")
+    files = {"leave.md": "# Leave\n\n## Holidays\n\nYou have 25 days.", "kitchen.txt": "Cleaned on Fridays."}
+    for name, text in files.items():
+        (tmp_path / name).write_text(text)
+    page.goto(f"{open_server.http}/ui/#/import?db=documents")
+    field(page, "Files").set_input_files([tmp_path / name for name in files])
+    expect(page.get_by_text("2 passages for the new collection leave")).to_be_visible()
+    expect(field(page, "Search text by keywords")).to_be_checked()
+    button(page, "Import").click()
+    expect(rows_shown(page)).to_have_text("2")
+    (hits,) = client.search("leave", ["leave"], output_fields=["path"], consistency_level="Strong")
+    assert [hit["path"] for hit in hits] == ["leave.md"]
+    client.close()
+
+
 def test_downloaded_csv_keeps_text_as_text(page, open_server, tmp_path):
     guarded = [
         "=1+1",

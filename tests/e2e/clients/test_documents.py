@@ -150,9 +150,10 @@ def test_without_sync_a_document_replaces_only_its_own_passages(shell, tmp_path,
     (first / "b.md").unlink()
     shell("import", save(first, {"a.md": "# Two\nsame"}), "--collection", name)
     shell("import", save(tmp_path / "second", {"a.md": "other"}), tmp_path / "first/a.md", "--collection", name)
-    paths = ["a.md", "first/a.md", "first/b.md", "second/a.md"]
+    paths = ["first/a.md", "first/b.md", "second/a.md"]
     assert passages(shell, name, "path") == [(path,) for path in paths]
-    assert "both get the path a.md" in shell.refused("import", first / "a.md", tmp_path / "second/a.md")
+    both = (first / "a.md", tmp_path / "second/a.md")
+    assert "both get the path a.md" in shell.refused("import", *both, "--collection", f"{name}_new")
 
 
 def test_tables_come_first_unless_the_collection_has_passages(shell, tmp_path, name):

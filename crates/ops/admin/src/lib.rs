@@ -65,3 +65,4 @@ pub mod wal;
 pub use api::Api;
 pub use client::ClusterClient;
 pub use service::AdminService;
+pub use upload::code_of as import_code_of;

@@ -26,7 +26,8 @@ use holdfast_admission::{
 use holdfast_changes::ChangeStream;
 use holdfast_client::server::{Refused, Server, Unreachable};
 use holdfast_import::{
-    Event, Input, Options, Report, Stage, collection_name,
+    Event, Input, Options, Report, Stage, Upload, UploadedDocuments, are_documents,
+    collection_name,
     upload::{self, Conversion},
 };
 use holdfast_meta::DEFAULT_DATABASE;
@@ -97,6 +98,9 @@ pub(crate) struct UploadRequest {
     files: Vec<UploadedFile>,
     /// The sheet of each workbook. It is needed if one has several.
     sheet: Option<String>,
+    /// Take files that end with `.txt` for documents, even if there are no others.
+    #[schemars(default)]
+    documents: bool,
     #[schemars(flatten)]
     options: Options,
 }
@@ -107,6 +111,13 @@ struct UploadedFile {
     /// Its ending gives the format.
     name: String,
     bytes: u64,
+}
+
+/// The files of an upload, once they have arrived.
+enum Received {
+    Tables(Vec<Input>),
+    /// The name and the bytes of each.
+    Documents(Vec<(String, Bytes)>),
 }
 
 /// A line of the answer. The last one is `done` or `failed`.
@@ -138,6 +149,7 @@ pub(crate) async fn answer(
         UploadRequest {
             files,
             sheet,
+            documents,
             mut options,
         },
         begin,
@@ -167,20 +179,30 @@ pub(crate) async fn answer(
         return Err(entrance.deny(CALL, event, denied).into());
     }
     let receiving = async {
-        check_files(admin, &files, sheet.as_deref())?;
+        let are_documents = check_files(admin, &files, sheet.as_deref(), documents)?;
         let slot = slots
             .take(options.database.as_deref().unwrap_or_default())
             .await?;
         let patience = admin.proxy.options().memory_wait_max;
+        let mut bytes = BUFFER_BYTES;
+        if are_documents {
+            bytes += UploadedDocuments::COMPARISON_BYTES;
+        }
         let memory = admin
             .proxy
             .budget()
-            .reserve(MemoryKind::Build, BUFFER_BYTES, patience);
+            .reserve(MemoryKind::Build, bytes, patience);
         let held = (slot, memory.await?);
         let admin = admin.clone();
         let excluded = options.exclude.clone();
         let received = spawn_blocking(move || {
             let mut all = receive(&admin, &files, begin, body)?;
+            if are_documents {
+                let named = files
+                    .into_iter()
+                    .map(|it| (it.name, all.split_to(it.bytes as usize)));
+                return Ok((Received::Documents(named.collect()), Vec::new(), held));
+            }
             let mut inputs = Vec::new();
             let mut notes = Vec::new();
             for file in &files {
@@ -196,13 +218,13 @@ pub(crate) async fn answer(
                     &mut notes,
                 )?);
             }
-            Ok::<_, Failure>((inputs, notes, held))
+            Ok::<_, Failure>((Received::Tables(inputs), notes, held))
         });
         received
             .await
             .map_err(|error| Failure::internal(error.to_string()))?
     };
-    let (inputs, notes, held) = match receiving.await {
+    let (received, notes, held) = match receiving.await {
         Ok(received) => received,
         Err(failure) => {
             event
@@ -215,7 +237,7 @@ pub(crate) async fn answer(
     let admin = admin.clone();
     let events = sender.clone();
     let importing =
-        spawn_blocking(move || import(&admin, Login::of(parts), &inputs, &options, &events));
+        spawn_blocking(move || import(&admin, Login::of(parts), &received, &options, &events));
     tokio::spawn(async move {
         // The Parquet decoder panics on some corrupt input.
         let mut outcome = importing
@@ -297,7 +319,9 @@ async fn read_head(body: &mut BodyDataStream) -> Result<(UploadRequest, Bytes), 
             .map(serde_json::from_value)
             .transpose()?;
         let sheet = all.remove("sheet").map(serde_json::from_value);
+        let documents = all.remove("documents").map(serde_json::from_value);
         serde_json::Result::Ok(UploadRequest {
+            documents: documents.transpose()?.unwrap_or_default(),
             sheet: sheet.transpose()?,
             files: files.unwrap_or_default(),
             options: serde_json::from_value(all.into())?,
@@ -311,11 +335,13 @@ async fn read_head(body: &mut BodyDataStream) -> Result<(UploadRequest, Bytes), 
     Ok((request, rest.unwrap_or_default()))
 }
 
+/// Refuses files that can't be imported, and returns whether they are documents.
 fn check_files(
     admin: &AdminService,
     files: &[UploadedFile],
     sheet: Option<&str>,
-) -> Result<(), Failure> {
+    wants_documents: bool,
+) -> Result<bool, Failure> {
     let files_max = admin.config.import.files_max;
     let bytes_max = admin.config.import.file_bytes_max;
     if !(1..=files_max).contains(&files.len())
@@ -331,8 +357,11 @@ fn check_files(
             "the files have {bytes} bytes, more than the {bytes_max} of import.file_bytes_max: use holdfast import, which has no limit"
         )));
     }
+    let names = Vec::from_iter(files.iter().map(|it| it.name.as_str()));
+    let are_documents = are_documents(&names, wants_documents)
+        .map_err(|error| Failure::invalid(error.to_string()))?;
     let mut has_workbook = false;
-    for file in files {
+    for file in files.iter().filter(|_| !are_documents) {
         match upload::name_of_copy(&file.name) {
             Some(copy) => has_workbook |= Form::of(&copy)? == Form::Csv,
             None => Form::of(&file.name).map(drop)?,
@@ -343,7 +372,7 @@ fn check_files(
             "sheet is for workbooks, and there are none: leave it out",
         ));
     }
-    Ok(())
+    Ok(are_documents)
 }
 
 /// Puts the rest of the body into a temporary file without a name. Blocks.
@@ -417,7 +446,7 @@ fn as_input(
     let bytes_max = admin.config.import.file_bytes_max;
     let name = conversion.name;
     let Some(copy) = upload::name_of_copy(name) else {
-        return Ok(Input::Uploaded(Source::in_memory(name, file, bytes_max)));
+        return Ok(Input::Open(Source::in_memory(name, file, bytes_max)));
     };
     let memory = admin.proxy.budget().reserve(
         MemoryKind::Build,
@@ -426,39 +455,24 @@ fn as_input(
     );
     let _memory = Handle::current().block_on(memory)?;
     let store = &admin.region.store;
-    let converting = store.cache_disk_space().and_then(|disk| {
-        // Leave half of the free space for the log and the segments of these rows.
-        let room = disk.free.saturating_sub(store.space().reserve()) / 2;
+    let converting = room_for_copies(admin).and_then(|room| {
         store.scratch_in_cache(&mut |out| {
             let left = bytes_max.min(room.saturating_sub(file.len() as u64));
-            let converted = conversion.run(&file, store.cache_folder(), &mut Bounded { out, left });
+            let converted = conversion.run(&file, store.cache_folder(), out, left);
             notes.extend(converted.map_err(|error| io::Error::other(format!("{error:#}")))?);
             Ok(())
         })
     });
     let bytes = converting.map_err(|error| Failure::invalid(format!("file {name}: {error}")))?;
-    Ok(Input::Uploaded(Source::in_memory(&copy, bytes, bytes_max)))
+    Ok(Input::Open(Source::in_memory(&copy, bytes, bytes_max)))
 }
 
-/// A writer that takes only so many more bytes.
-struct Bounded<'w> {
-    out: &'w mut dyn io::Write,
-    left: u64,
-}
-
-impl io::Write for Bounded<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.left = self.left.checked_sub(bytes.len() as u64).ok_or_else(|| {
-            io::Error::other(
-                "its rows exceed import.file_bytes_max, or the free disk space: use `holdfast import FILE`",
-            )
-        })?;
-        self.out.write_all(bytes).map(|()| bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.out.flush()
-    }
+/// The bytes that temporary copies may take. Half of the free space is left for the log and the
+/// segments of their rows.
+fn room_for_copies(admin: &AdminService) -> io::Result<u64> {
+    let store = &admin.region.store;
+    let free = store.cache_disk_space()?.free;
+    Ok(free.saturating_sub(store.space().reserve()) / 2)
 }
 
 fn stopping() -> Failure {
@@ -472,7 +486,7 @@ fn stopping() -> Failure {
 fn import(
     admin: &AdminService,
     login: Login,
-    inputs: &[Input],
+    received: &Received,
     options: &Options,
     lines: &mpsc::UnboundedSender<UploadLine>,
 ) -> anyhow::Result<Report> {
@@ -500,8 +514,25 @@ fn import(
                 .into_inner())
         })
     });
+    let documents;
+    let upload = match received {
+        Received::Tables(inputs) => Upload::Tables(inputs),
+        Received::Documents(files) => {
+            documents = UploadedDocuments {
+                files: files
+                    .iter()
+                    .map(|(name, bytes)| (&**name, &**bytes))
+                    .collect(),
+                folder: admin.region.store.cache_folder(),
+                bytes_max: room_for_copies(admin)?.min(admin.config.import.file_bytes_max),
+                budget: admin.proxy.budget(),
+                patience: admin.proxy.options().memory_wait_max,
+            };
+            Upload::Documents(&documents)
+        }
+    };
     let last = Cell::new(None::<(Stage, Instant)>);
-    holdfast_import::run(&server, inputs, options, admin.proxy.budget(), &|event| {
+    holdfast_import::run(&server, upload, options, admin.proxy.budget(), &|event| {
         if lines.is_closed() || admin.region.shutdown.is_triggered() {
             return Err(stopping());
         }
@@ -521,7 +552,9 @@ fn import(
     })
 }
 
-fn code_of(error: &anyhow::Error) -> &'static str {
+/// The name of the code with which an import has failed.
+#[must_use]
+pub fn code_of(error: &anyhow::Error) -> &'static str {
     if let Some(refused) = error.downcast_ref::<Refused>() {
         return match (refused.grpc, refused.codes.0) {
             (tonic::Code::Ok, 8) => Code::RateLimited.name(),

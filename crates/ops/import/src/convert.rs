@@ -2,6 +2,7 @@
 
 mod arrow;
 mod arrow_sizes;
+pub(crate) mod child;
 mod hidden;
 pub mod upload;
 mod workbook;
@@ -67,6 +68,15 @@ fn extension(name: &str) -> String {
 }
 
 impl Conversions {
+    /// The flags that only tables take, and whether each is given.
+    pub(crate) fn for_tables(&self) -> [(&'static str, bool); 3] {
+        [
+            ("--rows", self.rows.is_some()),
+            ("--column", !self.columns.is_empty()),
+            ("--sheet", self.sheet.is_some()),
+        ]
+    }
+
     /// The encoding that the user has named, if any.
     pub(crate) fn encoding(&self) -> anyhow::Result<Option<&'static Encoding>> {
         let find = |label: &String| {

@@ -2,37 +2,61 @@
 //!
 //! Documents are outside input. Each is read by itself and within limits, and one that can't be read
 //! does not stop the others.
+//!
+//! | module       | responsibility                                          |
+//! |--------------|---------------------------------------------------------|
+//! | `listing`    | which files are documents, and their paths              |
+//! | `selection`  | patterns and `.gitignore`                               |
+//! | `folders`    | the folders that a collection has its documents from    |
+//! | `scope`      | which stored passages the documents stand for           |
+//! | `remembered` | the properties that keep passages the same between runs |
+//! | `uploaded`   | documents that a server reads, each in its own process  |
 
+mod folders;
 mod listing;
+mod remembered;
+mod scope;
+mod selection;
+mod uploaded;
 
 use std::{
     collections::HashSet,
-    io::{BufWriter, Write},
-    sync::Arc,
+    fs::File,
+    io::{self, BufWriter, Write},
 };
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use encoding_rs::Encoding;
-use holdfast_documents::{Contents, Passage, Reader, Reading};
-use holdfast_proto::kv;
-use holdfast_types::{FunctionKind, property::IMPORT_PASSAGE_TOKENS};
+use holdfast_documents::{Contents, Reader};
+use holdfast_row_files::Source;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
-use tempfile::NamedTempFile;
+use xxhash_rust::xxh3::xxh3_64;
 
-pub(crate) use holdfast_documents::{Format, TOKENS, exceeds_tokens};
-pub(crate) use listing::Listing;
+pub(crate) use folders::{Folders, is_folders_key};
+pub(crate) use holdfast_documents::{Format, Reading, TOKENS, exceeds_tokens};
+pub(crate) use listing::{Choices, Listing};
+pub(crate) use remembered::{has_passages, reading_for, tokens_for};
+use scope::Scope;
+pub(crate) use scope::{Findings, Survey};
+pub use selection::Patterns;
+pub use uploaded::{UploadedDocuments, are_documents, cut_here};
 
-use crate::{
-    Input, LocalFile, Options, Stage, Unreadable, collection::Existing, hive::Constants,
-    report::Observer,
-};
+use crate::{Input, Options, Stage, Unreadable, collection::Existing, report::Observer};
+
+pub(crate) const IMPORT_READING: &str = "import.reading";
+pub(crate) const IMPORT_FOLDERS: &str = "import.folders";
 
 /// The column with the path of a passage's document.
 pub(crate) const PATH: &str = "path";
 /// The column with the page of a passage. It is null unless the document is a PDF file.
 pub(crate) const PAGE: &str = "page";
+/// The column with a passage, below its title and headings.
+pub(crate) const TEXT: &str = "text";
 const HEADING: &str = "heading";
-const TEXT: &str = "text";
+const POSITION: &str = "position";
+/// All columns of passages.
+pub(crate) const COLUMNS: [&str; 5] = [PATH, HEADING, PAGE, POSITION, TEXT];
 
 /// How many tokens the default model reads.
 pub(crate) const TOKENS_DEFAULT: usize = 256;
@@ -40,27 +64,56 @@ pub(crate) const TOKENS_DEFAULT: usize = 256;
 pub(crate) const MODEL_TOKENS: &str = "max_tokens";
 
 /// The documents of an import, and how to read them.
-pub(crate) struct Documents {
-    pub(crate) listing: Listing,
+pub(crate) struct Documents<'a> {
+    pub(crate) origin: Origin<'a>,
     /// The encoding of the files that are not UTF-8.
     pub(crate) encoding: Option<&'static Encoding>,
-    /// The size of passages, if the user has chosen one.
+    /// The size of passages, if the user or a replaced collection has chosen one.
     pub(crate) tokens: Option<usize>,
+    pub(crate) reading: Reading,
+}
+
+/// Where documents are.
+#[derive(Clone, Copy)]
+pub(crate) enum Origin<'a> {
+    Local(&'a Listing),
+    Uploaded(&'a UploadedDocuments<'a>),
 }
 
 /// The passages of all documents that could be read.
 pub(crate) struct Passages {
     /// A temporary file with a row for each passage.
     pub(crate) input: Input,
-    /// The size at which the documents were cut.
-    pub(crate) tokens: usize,
+    /// How the documents were cut.
+    reader: Reader,
+    /// Whether the collection has passages that were cut in another way.
+    is_cut_anew: bool,
     /// The paths of the documents that were read.
-    pub(crate) read: HashSet<String>,
+    read: HashSet<String>,
+    /// A hash of each text, if a folder has to be recognized by them.
+    texts: HashSet<u64>,
+    scope: Scope,
+    /// What the collection is to remember. An upload changes nothing about that.
+    folders: Option<Folders>,
     pub(crate) unreadable: Vec<Unreadable>,
     pub(crate) notes: Vec<String>,
 }
 
-impl Documents {
+/// What became of one document.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct Cut {
+    passages: usize,
+    empty_pages: usize,
+}
+
+/// The rows of all documents, and for each path what became of it.
+struct Rows {
+    file: File,
+    cuts: Vec<(String, anyhow::Result<Cut>)>,
+    texts: HashSet<u64>,
+}
+
+impl Documents<'_> {
     /// Reads all documents, and cuts them into passages for this collection.
     pub(crate) fn split(
         &self,
@@ -68,92 +121,95 @@ impl Documents {
         options: &Options,
         observer: Observer<'_>,
     ) -> anyhow::Result<Passages> {
-        let tokens = self.tokens.unwrap_or_else(|| tokens_for(existing, options));
+        let usual_tokens = tokens_for(existing, options);
         let reader = Reader {
-            reading: Reading::First,
-            tokens,
+            reading: self.reading,
+            tokens: self.tokens.unwrap_or(usual_tokens),
             encoding: self.encoding,
         };
-        let temporary =
-            NamedTempFile::new().context("cannot create a temporary file: set TMPDIR")?;
-        let mut rows = BufWriter::new(temporary.as_file());
-        let mut read = HashSet::new();
-        let mut unreadable = self.listing.unreadable.clone();
-        let mut empty = Vec::new();
-        let mut partly_empty = Vec::new();
-        let total = Some(self.listing.documents.len() as u64);
-        for (done, (path, document)) in (0..).zip(&self.listing.documents) {
-            observer(Stage::Splitting.at(done, total))?;
-            match reader.read_file(&document.file, document.format) {
-                Ok(Contents {
-                    passages,
-                    empty_pages,
-                }) => {
-                    write_rows(path, &passages, &mut rows)
-                        .context("cannot write a temporary file: set TMPDIR")?;
-                    empty.extend(passages.is_empty().then_some(path));
-                    if empty_pages > 0 && !passages.is_empty() {
-                        partly_empty.push((path, empty_pages));
-                    }
-                    read.insert(path.clone());
-                }
+        let (rows, listing) = match self.origin {
+            Origin::Local(listing) => (cut_listed(listing, &reader, observer)?, Some(listing)),
+            Origin::Uploaded(uploaded) => (uploaded.cut(&reader, observer)?, None),
+        };
+        let mut unreadable = listing.map(|it| it.unreadable.clone()).unwrap_or_default();
+        let mut read = Vec::new();
+        for (path, cut) in rows.cuts {
+            match cut {
+                Ok(cut) => read.push((path, cut)),
                 Err(error) => unreadable.push(Unreadable {
-                    path: path.clone(),
+                    path,
                     reason: format!("{error:#}"),
                 }),
             }
         }
-        rows.flush()
-            .context("cannot write a temporary file: set TMPDIR")?;
-        drop(rows);
-        let mut notes = Vec::from_iter(empty.first().map(|first| {
-            let count = empty.len();
-            format!("Documents without text have no passages: {count}, such as {first}.")
-        }));
-        if let Some((most, _)) = partly_empty.iter().max_by_key(|(_, pages)| *pages) {
-            let count: usize = partly_empty.iter().map(|(_, pages)| pages).sum();
-            notes.push(format!(
-                "Pages without text have no passages: {count}, most of all in {most}. Scanned pages need text recognition first."
-            ));
-        }
-        if existing.is_some() && !unreadable.is_empty() {
-            notes.push("Files that can't be read keep the passages that they have.".to_owned());
-        }
-        if existing.is_none() && read.len() == empty.len() {
+        if existing.is_none() && read.iter().all(|(_, cut)| cut.passages == 0) {
             Unreadable::refuse(&unreadable)?;
             bail!("no document has any text; a scanned one needs text recognition first");
         }
-        let input = Input::Local(LocalFile {
-            name: "passages.jsonl".to_owned(),
-            path: temporary.path().to_owned(),
-            constants: Constants::new(),
-            _copy: Some(Arc::new(temporary.into_temp_path())),
-        });
+        let mut notes = about_missing_text(&read);
+        if existing.is_some() && !unreadable.is_empty() {
+            notes.push("Files that can't be read keep the passages that they have.".to_owned());
+        }
+        let is_usual = reader.tokens == usual_tokens
+            && reading_for(existing).is_ok_and(|it| it == reader.reading);
         Ok(Passages {
-            input,
-            tokens,
-            read,
+            input: Input::Open(Source::file("passages.jsonl", rows.file)?),
+            reader,
+            is_cut_anew: existing.is_some_and(has_passages) && !is_usual,
+            read: read.into_iter().map(|(path, _)| path).collect(),
+            texts: rows.texts,
+            scope: listing.map(|it| it.scope.clone()).unwrap_or_default(),
+            folders: listing.map(|it| it.folders.clone()),
             unreadable,
             notes,
         })
     }
 }
 
-/// The size of the passages that a collection has, or else one that its models read completely.
-pub(crate) fn tokens_for(existing: Option<&Existing>, options: &Options) -> usize {
-    let number = |text: &str| text.parse::<usize>().ok();
-    let stored = existing.and_then(|it| kv::get(&it.properties, IMPORT_PASSAGE_TOKENS));
-    let of_models = existing
-        .into_iter()
-        .flat_map(|it| it.schema.functions_of(FunctionKind::TextEmbedding))
-        .flat_map(|it| &it.params)
-        .filter(|(key, _)| key == MODEL_TOKENS)
-        .map(|(_, value)| value)
-        .chain(options.model_params.get(MODEL_TOKENS))
-        .filter_map(|it| number(it));
-    let fitting = of_models.fold(TOKENS_DEFAULT, usize::min);
-    let tokens = stored.and_then(number).unwrap_or(fitting);
-    tokens.clamp(*TOKENS.start(), *TOKENS.end())
+impl Passages {
+    fn has_text(&self, text: &str) -> bool {
+        !self.texts.is_empty() && self.texts.contains(&xxh3_64(text.as_bytes()))
+    }
+}
+
+fn cut_listed(listing: &Listing, reader: &Reader, observer: Observer<'_>) -> anyhow::Result<Rows> {
+    let file = tempfile::tempfile().context("cannot create a temporary file: set TMPDIR")?;
+    let mut cuts = Vec::new();
+    let mut texts = HashSet::new();
+    let has_claims = !listing.scope.claims.is_empty();
+    let total = Some(listing.documents.len() as u64);
+    for (done, (path, document)) in (0..).zip(&listing.documents) {
+        observer(Stage::Splitting.at(done, total))?;
+        let cut = match reader.read_file(&document.file, document.format) {
+            Ok(contents) => {
+                let hashes = searched_texts(&contents).map(|it| xxh3_64(it.as_bytes()));
+                if has_claims {
+                    texts.extend(hashes);
+                }
+                let written = write_rows(path, &contents, &file);
+                Ok(written.context("cannot write a temporary file: set TMPDIR")?)
+            }
+            Err(error) => Err(error),
+        };
+        cuts.push((path.clone(), cut));
+    }
+    Ok(Rows { file, cuts, texts })
+}
+
+fn about_missing_text(read: &[(String, Cut)]) -> Vec<String> {
+    let (empty, filled): (Vec<_>, Vec<_>) = read.iter().partition(|(_, cut)| cut.passages == 0);
+    let mut notes = Vec::from_iter(empty.first().map(|(first, _)| {
+        let count = empty.len();
+        format!("Documents without text have no passages: {count}, such as {first}.")
+    }));
+    let count: usize = filled.iter().map(|(_, cut)| cut.empty_pages).sum();
+    let most = filled.iter().max_by_key(|(_, cut)| cut.empty_pages);
+    if let Some((most, _)) = most.filter(|_| count > 0) {
+        notes.push(format!(
+            "Pages without text have no passages: {count}, most of all in {most}. Scanned pages need text recognition first."
+        ));
+    }
+    notes
 }
 
 /// Completes the options for a new collection of passages. Its types must not depend on what the
@@ -175,16 +231,52 @@ pub(crate) fn for_new_collection(options: &Options) -> Options {
     options
 }
 
-fn write_rows(path: &str, passages: &[Passage], to: &mut impl Write) -> std::io::Result<()> {
-    for (position, passage) in passages.iter().enumerate() {
+/// Refuses the options that make no sense for documents.
+pub(crate) fn check_options(options: &Options) -> anyhow::Result<()> {
+    for (flag, is_given) in options.for_tables() {
+        ensure!(
+            !is_given,
+            "{flag} is for tables, and these files are documents: leave it out"
+        );
+    }
+    for column in &options.exclude {
+        ensure!(
+            column != PATH,
+            "--exclude: later imports find the passages of a document by the column {PATH:?}"
+        );
+        ensure!(
+            COLUMNS.contains(&&**column),
+            "--exclude: passages have no column {column:?}. To leave out files, give --exclude-path"
+        );
+    }
+    Ok(())
+}
+
+/// The value of the column `text` for each passage. A function reads only one field, so the title and
+/// the headings must be in it for keywords and models to see them.
+fn searched_texts(contents: &Contents) -> impl Iterator<Item = String> {
+    contents.passages.iter().map(|it| match &*it.context {
+        "" => it.text.clone(),
+        context => format!("{context}\n{}", it.text),
+    })
+}
+
+fn write_rows(path: &str, contents: &Contents, to: impl Write) -> io::Result<Cut> {
+    let mut to = BufWriter::new(to);
+    let passages = contents.passages.iter().zip(searched_texts(contents));
+    for (position, (passage, text)) in passages.enumerate() {
         let row = json!({
             PATH: path,
             HEADING: *passage.heading,
             PAGE: passage.page,
-            "position": position,
-            TEXT: passage.text,
+            POSITION: position,
+            TEXT: text,
         });
         writeln!(to, "{row}")?;
     }
-    Ok(())
+    to.flush()?;
+    Ok(Cut {
+        passages: contents.passages.len(),
+        empty_pages: contents.empty_pages,
+    })
 }

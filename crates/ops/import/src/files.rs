@@ -35,8 +35,8 @@ pub const STANDARD_INPUT: &str = "-";
 pub enum Input {
     /// A file on the machine that runs the import.
     Local(LocalFile),
-    /// A file that was uploaded to the server.
-    Uploaded(Source),
+    /// A file that is open already, such as one that was uploaded to the server.
+    Open(Source),
 }
 
 /// A file of this machine. It is open only while it is read, because a folder may have thousands.
@@ -55,7 +55,7 @@ impl Input {
     pub(crate) fn name(&self) -> String {
         match self {
             Self::Local(file) => file.name.clone(),
-            Self::Uploaded(source) => source.name().to_owned(),
+            Self::Open(source) => source.name().to_owned(),
         }
     }
 
@@ -64,7 +64,7 @@ impl Input {
             Self::Local(LocalFile { path, .. }) => File::open(path)
                 .and_then(|file| Source::file(&self.name(), file))
                 .with_context(|| format!("cannot read {}", path.display())),
-            Self::Uploaded(source) => Ok(source.clone()),
+            Self::Open(source) => Ok(source.clone()),
         }
     }
 }
@@ -245,7 +245,7 @@ impl Group {
             hasher.update(partition.as_bytes());
             let constants = match &inputs[0] {
                 Input::Local(file) => file.constants.clone(),
-                Input::Uploaded(_) => Constants::new(),
+                Input::Open(_) => Constants::new(),
             };
             hasher.update(&serde_json::to_vec(&constants)?);
             for source in &sources {

@@ -91,6 +91,15 @@ fn field(name: String, data_type: &DataType) -> FieldSchema {
     }
 }
 
+/// Lets filters look for words and phrases in a field with an analyzer, unless it has several.
+pub(crate) fn allow_matches(field: &mut FieldSchema) {
+    const ENABLE_MATCH: &str = "enable_match";
+    let has = |key| kv::get(&field.type_params, key).is_some();
+    if !has(ENABLE_MATCH) && !has("multi_analyzer_params") {
+        field.type_params.push(pair(ENABLE_MATCH, "true"));
+    }
+}
+
 fn has_type(field: &FieldSchema, is: impl Fn(&DataType) -> bool) -> bool {
     DataType::from_wire(field.data_type, field.element_type).is_some_and(|it| is(&it))
 }
@@ -360,6 +369,7 @@ impl Draft<'_> {
                     text.type_params.push(pair(key, value));
                 }
             }
+            allow_matches(text);
             output = field(
                 self.free_name(&format!("{input}_bm25"), ""),
                 &DataType::SPARSE_VECTOR,

@@ -1,8 +1,14 @@
 //! Which column fills which field.
 
+use std::fmt;
+
 use anyhow::{bail, ensure};
+use holdfast_client::server::Collection;
 use holdfast_row_files::{ColumnMap, UNNAMED};
-use holdfast_types::{CollectionSchema, DataType, FieldSchema, FunctionKind, Zone};
+use holdfast_types::{
+    CollectionSchema, DataType, FieldSchema, FunctionKind, Zone,
+    shell::{Commands, operand, option},
+};
 
 use crate::{
     Options, PlannedField,
@@ -12,6 +18,16 @@ use crate::{
     profile::{Column, Profile},
     types,
 };
+
+/// The error for an option that names a column which the files lack.
+#[derive(Debug)]
+pub(crate) struct NoColumn(String);
+
+impl fmt::Display for NoColumn {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.0)
+    }
+}
 
 /// Whether a column is skipped: the options exclude it, or it is unnamed and either empty or the
 /// row index of a data frame.
@@ -33,11 +49,12 @@ pub(crate) fn check_columns(
     notes: &mut Vec<String>,
 ) -> anyhow::Result<()> {
     for (flag, name) in options.columns() {
-        ensure!(
-            profile.column(name).is_some(),
-            "{flag}: there is no column {name:?}. The columns are {:?}",
-            Vec::from_iter(profile.columns.iter().take(50).map(|it| &it.name))
-        );
+        if profile.column(name).is_none() {
+            bail!(NoColumn(format!(
+                "{flag}: there is no column {name:?}. The columns are {:?}",
+                Vec::from_iter(profile.columns.iter().take(50).map(|it| &it.name))
+            )));
+        }
     }
     let used = profile
         .columns
@@ -207,6 +224,41 @@ impl Layout {
 
 fn is_input(field: &FieldSchema, schema: &CollectionSchema, kind: FunctionKind) -> bool {
     schema.functions_of(kind).any(|it| it.input == field.id)
+}
+
+/// Refuses `--embed` for a text field of an existing collection that no model reads, and names the
+/// command that gives it one.
+pub(crate) fn check_embedded(
+    at: Collection<'_>,
+    schema: &CollectionSchema,
+    options: &Options,
+    commands: &Commands,
+) -> anyhow::Result<()> {
+    for column in &options.embed {
+        let field = field_for(column, schema, options).and_then(|it| schema.field(it));
+        if let Some(field) = field.filter(|it| it.data_type.is_text())
+            && !is_input(field, schema, FunctionKind::TextEmbedding)
+        {
+            let collection = operand(&format!("{}.{}", at.server.database, at.name));
+            let mut flags = vec![option("--text", &field.name)];
+            flags.extend(options.model.iter().map(|it| option("--model", it)));
+            flags.extend(
+                options
+                    .model_server
+                    .iter()
+                    .map(|it| option("--provider", it)),
+            );
+            for (key, value) in &options.model_params {
+                flags.push(option("--model-param", &format!("{key}={value}")));
+            }
+            bail!(
+                "--embed: the collection exists, and no model reads its field {}. `{}` adds the embeddings; then run the import again",
+                field.name,
+                commands.line(format!("models change {} {collection}", flags.join(" ")))
+            );
+        }
+    }
+    Ok(())
 }
 
 /// Checks that the options for a column agree with the schema of an existing collection, which an

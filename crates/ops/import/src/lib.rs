@@ -8,7 +8,8 @@
 //! | `steps`      | [`run`]: survey, plan, check, create, write             |
 //! | `local`      | [`Local`]: what only the command can do                 |
 //! | `plan`       | the schema for the files, and the check of all rows     |
-//! | `documents`  | splits text, Markdown, HTML and PDF into passages       |
+//! | `documents`  | the passages of documents, and the folders they are from |
+//! | `contents`   | whether folders have documents or tables                |
 //! | `options`    | what users choose                                       |
 //! | `files`      | finds, identifies and reads the files                   |
 //! | `convert`    | temporary copies of files in other formats or encodings |
@@ -42,6 +43,7 @@
 //! | `replace`    | exchanges a collection for a new one                    |
 
 mod collection;
+mod contents;
 mod convert;
 mod documents;
 mod doubts;
@@ -78,10 +80,11 @@ mod types;
 mod write;
 
 pub use convert::{Conversions, upload};
+pub use documents::{Patterns, UploadedDocuments, are_documents, cut_here};
 pub use files::{Input, LocalFile, STANDARD_INPUT};
 pub use local::{Confirm, Local};
 pub use names::collection_name;
 pub use options::Options;
 pub use refusals::Refusals;
 pub use report::{Changes, Event, Plan, PlannedField, Report, Stage, Unreadable};
-pub use steps::run;
+pub use steps::{Upload, run};

@@ -120,6 +120,18 @@ impl Options {
         Ok(())
     }
 
+    /// The flags that only tables take, and whether each is given.
+    pub(crate) fn for_tables(&self) -> [(&'static str, bool); 6] {
+        [
+            ("--separator", self.separator.is_some()),
+            ("--header-line", self.header_line.is_some()),
+            ("--decimal", self.decimal.is_some()),
+            ("--date-order", self.date_order.is_some()),
+            ("--null", self.null.is_some()),
+            ("--key", self.key.is_some()),
+        ]
+    }
+
     /// Refuses an option that applies to none of these files.
     pub(crate) fn check_formats(&self, files: &[String]) -> anyhow::Result<()> {
         for (flag, value) in [

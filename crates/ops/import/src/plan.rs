@@ -303,6 +303,7 @@ pub(crate) fn plan(
             collection: at.name.to_owned(),
             exists: existing.is_some(),
             rows: profile.rows,
+            passages: mode == Mode::Passages,
             fields: layout.fields(&schema, existing.is_some()),
             notes,
         },

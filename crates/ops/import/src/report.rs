@@ -1,6 +1,6 @@
 //! The plan, the progress and the outcome of an import, as users see them.
 
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use holdfast_types::{Failure, counted};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -18,6 +18,10 @@ pub struct Plan {
     pub exists: bool,
     /// The number of rows in the files.
     pub rows: u64,
+    /// Whether the rows are passages of documents.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schemars(default)]
+    pub passages: bool,
     /// The fields of the collection.
     pub fields: Vec<PlannedField>,
     /// Guesses to check, and how to override them.
@@ -56,9 +60,8 @@ pub struct Report {
     pub written: u64,
     /// Rows that were stored with the same values already.
     pub skipped: u64,
-    /// How the files differ from the stored rows, if the two were compared. An upload never does that.
+    /// How the files differ from the stored rows, if the two were compared. An upload does that for documents.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(skip)]
     pub changes: Option<Changes>,
     /// The documents that could not be read. Their stored passages are kept.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -70,8 +73,21 @@ pub struct Report {
     pub refused: Refusals,
 }
 
+impl Report {
+    /// Fails if documents or rows were left out, and names them.
+    ///
+    /// # Errors
+    /// A document could not be read, or a model has refused a text.
+    pub fn check_complete(&self) -> anyhow::Result<()> {
+        match (Unreadable::refuse(&self.unreadable), self.refused.refuse()) {
+            (Err(unreadable), Err(refused)) => bail!("{unreadable}\n{refused}"),
+            (unreadable, refused) => unreadable.and(refused),
+        }
+    }
+}
+
 /// The numbers of rows in which files and stored rows differ.
-#[derive(Clone, Copy, Debug, Default, Serialize)]
+#[derive(Clone, Copy, Debug, Default, Serialize, JsonSchema)]
 pub struct Changes {
     /// Rows that only the files have.
     pub added: u64,
@@ -116,7 +132,6 @@ impl Unreadable {
 #[serde(rename_all = "snake_case")]
 pub enum Stage {
     /// Splits documents into passages. The progress counts documents instead of rows.
-    #[schemars(skip)]
     Splitting,
     /// Reads all values to infer their types.
     Reading,
@@ -127,15 +142,12 @@ pub enum Stage {
     /// Creates, indexes and loads the collection.
     Loading,
     /// Reads the stored rows, to compare them with the files.
-    #[schemars(skip)]
     Fetching,
     /// Finds the stored row for each row of the files.
-    #[schemars(skip)]
     Comparing,
     /// Inserts the rows.
     Writing,
     /// Deletes the stored rows that the files lack.
-    #[schemars(skip)]
     Deleting,
 }
 

@@ -2,7 +2,7 @@
 
 use std::{borrow::Cow, cell::Cell, sync::Arc};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail};
 use holdfast_client::server::{Collection, Server};
 use holdfast_proto::{
     kv::{self, pair},
@@ -11,21 +11,18 @@ use holdfast_proto::{
 };
 use holdfast_runtime::MemoryBudget;
 use holdfast_types::{
-    Failure, FunctionKind,
-    namespace::NAMESPACE_COLUMN,
-    property::{IMPORT_PASSAGE_TOKENS, IMPORT_REPLACED},
-    shell::Commands,
+    Failure, FunctionKind, namespace::NAMESPACE_COLUMN, property::IMPORT_REPLACED, shell::Commands,
 };
 use tokio::runtime::Handle;
 
 use crate::{
     Event, Input, Options, Refusals, Report, Stage, Unreadable,
     collection::{self, Existing},
-    documents::{self, Documents, Passages},
+    documents::{self, Documents, Origin, Reading, UploadedDocuments},
     files::{Files, Group},
-    growth,
+    growth, layout,
     local::Confirm,
-    names, notations,
+    notations,
     plan::{Mode, Planned, check_rows, plan},
     replace::{self, Replaced},
     report::Observer,
@@ -35,34 +32,59 @@ use crate::{
     write::Writer,
 };
 
-/// Imports tables into a collection. Blocks, so call it on a runtime's blocking thread. `observer`
+/// The files that a server has received.
+#[derive(Clone, Copy)]
+pub enum Upload<'a> {
+    /// Files of rows.
+    Tables(&'a [Input]),
+    /// Documents, each of which replaces the passages with its name as their path.
+    Documents(&'a UploadedDocuments<'a>),
+}
+
+/// Imports an upload into a collection. Blocks, so call it on a runtime's blocking thread. `observer`
 /// can stop the import by returning a failure.
 ///
 /// # Errors
 /// A file can't be read, a row does not fit, or the server refuses a call.
 pub fn run(
     server: &Server,
-    inputs: &[Input],
+    upload: Upload<'_>,
     options: &Options,
     budget: &Arc<MemoryBudget>,
     observer: &dyn Fn(Event) -> Result<(), Failure>,
 ) -> anyhow::Result<Report> {
     options.check()?;
-    let first = inputs.first().context("there are no files to import")?;
-    let name = options
-        .collection
-        .clone()
-        .unwrap_or_else(|| names::collection_name(&first.name()));
+    let name = options.collection.as_deref().unwrap_or_default();
+    let destination = Destination::find(server, name, options)?;
+    let uploaded;
+    let source = match upload {
+        Upload::Tables(inputs) => Source::Tables(inputs),
+        Upload::Documents(files) => {
+            documents::check_options(options)?;
+            uploaded = Documents {
+                origin: Origin::Uploaded(files),
+                encoding: None,
+                tokens: destination.inherited_tokens(options),
+                reading: destination.reading(options)?,
+            };
+            Source::Documents(&uploaded)
+        }
+    };
     let import = Import {
-        source: Source::Tables(inputs),
-        sync: None,
+        source,
+        is_sync: false,
+        confirm: &|effect| bail!("an upload can't be confirmed: {effect}"),
         ask: &|_| Ok(()),
         commands: &Commands::default(),
         options,
         budget,
         observer,
     };
-    let report = import.run(Destination::find(server, &name, options)?)?;
+    let report = import.run(destination)?;
+    if options.dry_run {
+        Unreadable::refuse(&report.unreadable)?;
+    }
+    Unreadable::refuse(&report.unreadable).context("the other documents are stored")?;
     report.refused.refuse()?;
     Ok(report)
 }
@@ -89,20 +111,35 @@ impl<'a> Destination<'a> {
             existing,
         })
     }
+
+    /// The size of passages that a replacement takes over.
+    pub(crate) fn inherited_tokens(&self, options: &Options) -> Option<usize> {
+        let old = self.existing.as_ref();
+        let old = old.filter(|_| options.replace && !options.fresh)?;
+        Some(documents::tokens_for(Some(old), options))
+    }
+
+    /// The reading of documents, unless the user chooses one. A replacement embeds all passages anyway.
+    pub(crate) fn reading(&self, options: &Options) -> anyhow::Result<Reading> {
+        documents::reading_for(self.existing.as_ref().filter(|_| !options.replace))
+    }
 }
 
 /// Where the rows come from.
 #[derive(Clone, Copy)]
 pub(crate) enum Source<'a> {
     Tables(&'a [Input]),
-    Documents(&'a Documents),
+    Documents(&'a Documents<'a>),
 }
 
 /// All that describes an import, except its destination.
 pub(crate) struct Import<'a> {
     pub(crate) source: Source<'a>,
-    /// Set if the stored rows that the files lack are deleted.
-    pub(crate) sync: Option<Confirm<'a>>,
+    /// Whether the stored rows that the files lack are deleted.
+    pub(crate) is_sync: bool,
+    /// Asks about what the user may not have meant.
+    pub(crate) confirm: Confirm<'a>,
+    /// Asks about what the flags have asked for.
     pub(crate) ask: Confirm<'a>,
     pub(crate) commands: &'a Commands,
     pub(crate) options: &'a Options,
@@ -131,11 +168,14 @@ impl Import<'_> {
         replaced: Option<&Replaced<'_>>,
     ) -> anyhow::Result<Report> {
         let observer = self.observer;
+        if let Some(existing) = &existing {
+            layout::check_embedded(at, &existing.schema, self.options, self.commands)?;
+        }
         let predecessor = replaced.filter(|_| !self.options.fresh);
         let mut options = Cow::Borrowed(self.options);
         let (mode, passages, mut files) = match self.source {
             Source::Tables(inputs) => {
-                let mode = self.sync.map_or(Mode::Add, |_| Mode::Sync);
+                let mode = if self.is_sync { Mode::Sync } else { Mode::Add };
                 (mode, None, self.open(inputs)?)
             }
             Source::Documents(documents) => {
@@ -187,8 +227,7 @@ impl Import<'_> {
         }
         if let Some(passages) = passages {
             planned.plan.notes.extend_from_slice(&passages.notes);
-            let tokens = pair(IMPORT_PASSAGE_TOKENS, passages.tokens.to_string());
-            planned.new.properties.push(tokens);
+            planned.new.properties.extend(passages.properties());
         }
         observer(Event::Plan(planned.plan.clone()))?;
         let mut checked = check_rows(&files, &mut planned, observer).map_err(with_remedy);
@@ -235,7 +274,7 @@ impl Import<'_> {
                 files: &files,
                 planned: &planned,
                 passages,
-                is_sync: self.sync.is_some(),
+                is_sync: self.is_sync,
                 rows_left: Cell::new(0),
                 options,
                 observer,
@@ -337,7 +376,15 @@ impl Import<'_> {
     ) -> anyhow::Result<()> {
         let difference = comparison.difference()?;
         let changes = *report.changes.insert(difference.changes);
-        let deletion = self.sync.zip(difference.large_deletion(comparison.at.name));
+        let findings = &difference.findings;
+        report.plan.notes.extend_from_slice(&findings.notes);
+        let mut doubts = findings.doubts.clone();
+        doubts.extend(
+            difference
+                .large_deletion(comparison.at.name)
+                .filter(|_| self.is_sync),
+        );
+        let doubts = (!doubts.is_empty()).then(|| doubts.join(" "));
         let kept = &comparison.planned.kept.fields;
         if changes.changed > 0 && !kept.is_empty() {
             report.plan.notes.push(format!(
@@ -364,14 +411,14 @@ impl Import<'_> {
         let cleared = difference.cleared_values();
         report.plan.notes.extend(cleared.clone());
         let Some(writer) = writer else {
-            let note = deletion
-                .map(|(_, effect)| format!("{effect} That needs a confirmation, or --yes."));
+            let note =
+                doubts.map(|effect| format!("{effect} That needs a confirmation, or --yes."));
             report.plan.notes.extend(note);
             return Ok(());
         };
-        match (deletion, cleared) {
-            (Some((confirm, effect)), Some(cleared)) => confirm(&format!("{effect} {cleared}"))?,
-            (Some((confirm, effect)), None) => confirm(&effect)?,
+        match (doubts, cleared) {
+            (Some(effect), Some(cleared)) => (self.confirm)(&format!("{effect} {cleared}"))?,
+            (Some(effect), None) => (self.confirm)(&effect)?,
             (None, Some(cleared)) => (self.ask)(&cleared)?,
             (None, None) => {}
         }
@@ -382,7 +429,7 @@ impl Import<'_> {
             })?;
         }
         if let Some(passages) = comparison.passages {
-            remember_size(writer, passages)?;
+            Handle::current().block_on(passages.remember_rules(writer.at, writer.target))?;
         }
         report.plan.notes.extend(remember_notations(writer)?);
         let sends_keys = comparison.planned.has_keys && changes.added + changes.changed > 0;
@@ -392,24 +439,18 @@ impl Import<'_> {
             report.written = made.added + made.changed;
             report.skipped = made.unchanged;
             Ok(())
-        })
+        })?;
+        // This comes last, so that the next run recognizes a renamed folder again if this one is interrupted.
+        if let Some(passages) = comparison.passages {
+            let remembering =
+                passages.remember_folders(writer.at, writer.target, &findings.forgotten);
+            report
+                .plan
+                .notes
+                .extend(Handle::current().block_on(remembering)?);
+        }
+        Ok(())
     }
-}
-
-/// Stores the size of the passages in the collection, unless it is there.
-fn remember_size(writer: &Writer<'_>, passages: &Passages) -> anyhow::Result<()> {
-    let tokens = passages.tokens.to_string();
-    let stored = kv::get(&writer.target.properties, IMPORT_PASSAGE_TOKENS);
-    if stored != Some(&tokens) {
-        let set = [(IMPORT_PASSAGE_TOKENS, tokens.as_str())];
-        let is_set = Handle::current().block_on(collection::alter(writer.at, &set, &[]))?;
-        // Otherwise the next run would cut all documents at the old size, and embed them again.
-        ensure!(
-            is_set || stored.is_none(),
-            "this user may not change the property {IMPORT_PASSAGE_TOKENS}: leave --passage-tokens out"
-        );
-    }
-    Ok(())
 }
 
 /// Stores the notations in the collection, unless they are there. Returns a note if that is refused.

@@ -19,10 +19,7 @@ mod rewrite;
 mod stored;
 mod values;
 
-use std::{
-    cell::Cell,
-    collections::{BTreeMap, HashSet},
-};
+use std::{cell::Cell, collections::BTreeMap};
 
 use anyhow::{Context, bail};
 use holdfast_client::{request, server::Collection};
@@ -32,7 +29,7 @@ use tokio::runtime::Handle;
 
 use crate::{
     Changes, Options, Stage,
-    documents::{PATH, Passages},
+    documents::{Findings, PATH, Passages, Survey, TEXT},
     files::Files,
     layout::field_for,
     plan::Planned,
@@ -52,7 +49,8 @@ pub(crate) struct Comparison<'a> {
     pub(crate) planned: &'a Planned,
     /// The documents that the rows come from, if any.
     pub(crate) passages: Option<&'a Passages>,
-    /// Whether the files stand for all rows. Otherwise each document stands only for its own passages.
+    /// Whether tables stand for all rows, and folders for all their passages. Otherwise each document
+    /// stands only for its own.
     pub(crate) is_sync: bool,
     /// The number of rows that are still to be written.
     pub(crate) rows_left: Cell<u64>,
@@ -66,8 +64,10 @@ pub(crate) struct Difference {
     actions: Vec<Action>,
     /// The keys of the stored rows that the files lack.
     gone: Vec<Key>,
-    /// The number of stored rows.
+    /// The number of stored rows, without the passages of other folders.
     stored: u64,
+    /// What the stored rows say about the folders of documents.
+    pub(crate) findings: Findings,
     /// For each field and dynamic key that is cleared, the number of stored rows with a value there.
     cleared: BTreeMap<String, u64>,
     pub(crate) changes: Changes,
@@ -106,13 +106,13 @@ impl Comparison<'_> {
         } = self.planned;
         let compared = Compared::new(schema, zone, &self.planned.kept);
         let mut cleared = BTreeMap::new();
-        let (stored, kept) = if plan.exists {
+        let (stored, findings) = if plan.exists {
             let reading = Handle::current().block_on(self.stored_rows(&compared, &mut cleared));
             reading.context("cannot read the stored rows to compare them")?
         } else {
-            (Vec::new(), 0)
+            (Vec::new(), Findings::default())
         };
-        let stored_count = stored.len() as u64 + kept;
+        let stored_count = stored.len() as u64 + findings.kept;
         let mut matcher = Matcher::new(stored, *has_keys);
         if self.keeps_something() {
             matcher.prefer_updates();
@@ -156,6 +156,7 @@ impl Comparison<'_> {
             actions,
             gone,
             stored: stored_count,
+            findings,
             changes,
         })
     }
@@ -185,14 +186,13 @@ impl Comparison<'_> {
         }
     }
 
-    /// The stored rows that the files stand for, and the number of the others.
+    /// The stored rows that the files stand for.
     async fn stored_rows(
         &self,
         compared: &Compared<'_>,
         cleared: &mut BTreeMap<String, u64>,
-    ) -> anyhow::Result<(Vec<(Key, Digest)>, u64)> {
+    ) -> anyhow::Result<(Vec<(Key, Digest)>, Findings)> {
         let mut stored = Vec::new();
-        let mut kept = 0;
         // A dry run does not create the partition.
         if let Some(name) = self
             .options
@@ -205,48 +205,46 @@ impl Comparison<'_> {
                 .server
                 .call(request!(ShowPartitionsRequest, self.at));
             if !listing.await?.partition_names.contains(name) {
-                return Ok((stored, kept));
+                return Ok((stored, Findings::default()));
             }
         }
-        let unreadable = self.passages.iter().flat_map(|it| &it.unreadable);
-        let unreadable: HashSet<&str> = unreadable.map(|it| it.path.as_str()).collect();
+        let mut survey = self.passages.map(|it| Survey::new(it, self.is_sync));
+        let mut fetched = 0;
         let is_added = |name: &str| self.planned.added.iter().any(|it| it.name == name);
         let mut fields = compared.names();
         fields.retain(|it| !is_added(it));
         let mut pages = Pages::new(self.rows(&fields));
         let mut after = None;
         loop {
-            (self.observer)(Stage::Fetching.at(stored.len() as u64 + kept, None))?;
+            (self.observer)(Stage::Fetching.at(fetched, None))?;
             let mut page = pages.read(after.as_ref(), None).await?;
             after = page.last().cloned();
             if after.is_none() {
-                return Ok((stored, kept));
+                break;
             }
+            fetched += page.rows as u64;
             let nulls = compared.absent(page.rows, |it| is_added(&it.name))?;
             page.columns.extend(nulls);
             if !self.planned.cleared.is_empty() {
                 compared.count_values(&self.planned.cleared, &page.columns, page.rows, cleared)?;
             }
-            let paths = match self.passages {
-                Some(_) => texts_in(&page.columns, self.path_field()?),
-                None => &[],
-            };
             let keys = keys_of(&page.columns[0])?;
-            let digests = compared.digests(&page.columns, page.rows)?;
-            for (row, found) in keys.into_iter().zip(digests).enumerate() {
-                let path = paths.get(row).map_or("", String::as_str);
-                let stays = match self.passages {
-                    Some(_) if self.is_sync => is_within(path, &unreadable),
-                    Some(passages) => !passages.read.contains(path),
-                    None => false,
-                };
-                if stays {
-                    kept += 1;
-                } else {
-                    stored.push(found);
-                }
+            let rows = keys
+                .into_iter()
+                .zip(compared.digests(&page.columns, page.rows)?);
+            let Some(survey) = &mut survey else {
+                stored.extend(rows);
+                continue;
+            };
+            let paths = texts_in(&page.columns, self.path_field()?);
+            let text_field = field_for(TEXT, &self.planned.schema, self.options);
+            let texts = texts_in(&page.columns, text_field.unwrap_or_default());
+            for (at, row) in rows.enumerate() {
+                let path = paths.get(at).map_or("", String::as_str);
+                survey.add(path, texts.get(at).map(String::as_str), row);
             }
         }
+        Ok(survey.map_or((stored, Findings::default()), Survey::finish))
     }
 
     /// The field with the paths of documents.
@@ -258,10 +256,4 @@ impl Comparison<'_> {
                 format!("the collection has no text field for the column {PATH:?}: give it to --rename, or name a new --collection")
             })
     }
-}
-
-/// Whether a path is among `paths`, or in a folder among them. Those end with a slash.
-fn is_within(path: &str, paths: &HashSet<&str>) -> bool {
-    let mut folders = path.match_indices('/').map(|(end, _)| &path[..=end]);
-    paths.contains(path) || folders.any(|folder| paths.contains(folder))
 }

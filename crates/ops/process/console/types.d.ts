@@ -213,6 +213,8 @@ interface ImportPlan {
   collection: string;
   exists: boolean;
   rows: number;
+  /** Whether the rows are passages of documents. */
+  passages?: boolean;
   fields: {
     name: string;
     column: string | null;
@@ -225,4 +227,6 @@ interface ImportPlan {
   notes: string[];
   written: number;
   skipped: number;
+  /** Only documents are compared with the stored rows. */
+  changes?: { added: number; changed: number; deleted: number; unchanged: number; embedded: number };
 }

@@ -5,24 +5,13 @@
 
 use std::{
     fs::File,
-    io::{self, BufWriter, Read, Seek, Write},
-    os::unix::process::ExitStatusExt,
+    io::{self, BufWriter, Write},
     path::Path,
-    process::{Command, Stdio},
 };
 
-use anyhow::{Context, bail, ensure};
-use holdfast_os::{ProcessLimits, limit_this_process};
+use super::{Workbook, arrow, child, extension, is_workbook};
 
-use super::{Workbook, arrow, extension, is_workbook};
-
-/// The memory of a conversion is this, and a multiple of the file's size.
-const MEMORY_BYTES_MIN: u64 = 96 << 20;
 const MEMORY_PER_FILE_BYTE: u64 = 16;
-const MEMORY_BYTES_MAX: u64 = 1 << 30;
-const CPU_SECONDS_MAX: u64 = 300;
-/// How much of an error message is kept.
-const MESSAGE_BYTES_MAX: u64 = 4 << 10;
 
 /// The conversion of one file.
 #[derive(Clone, Copy, Debug)]
@@ -48,15 +37,12 @@ pub fn name_of_copy(name: &str) -> Option<String> {
 /// The memory that the conversion of a file of this size may use.
 #[must_use]
 pub fn memory_bytes(file_bytes: u64) -> u64 {
-    let wanted = file_bytes.saturating_mul(MEMORY_PER_FILE_BYTE);
-    wanted
-        .saturating_add(MEMORY_BYTES_MIN)
-        .min(MEMORY_BYTES_MAX)
+    child::memory_bytes(file_bytes, MEMORY_PER_FILE_BYTE)
 }
 
 impl Conversion<'_> {
-    /// Has a new process convert `file`, and writes the copy to `to`. That process keeps the file in
-    /// `folder`. Returns the notes about the file. Blocks.
+    /// Has a new process convert `file`, and writes a copy of up to `bytes_max` to `to`. That process
+    /// keeps the file in `folder`. Returns the notes about the file. Blocks.
     ///
     /// # Errors
     /// The file can't be converted within the limits, or `to` refuses the copy.
@@ -65,51 +51,22 @@ impl Conversion<'_> {
         file: &[u8],
         folder: &Path,
         to: &mut dyn Write,
+        bytes_max: u64,
     ) -> anyhow::Result<Vec<String>> {
-        std::fs::create_dir_all(folder)?;
-        let mut input = tempfile::tempfile_in(folder)?;
-        input.write_all(file)?;
-        input.rewind()?;
-        let mut messages = tempfile::tempfile_in(folder)?;
-        #[expect(
-            clippy::disallowed_methods,
-            reason = "the simulator uploads no such files"
-        )]
-        let mut child = Command::new(std::env::current_exe()?)
-            .arg("convert")
-            .arg(format!("--name={}", self.name))
-            .args(self.sheet.map(|it| format!("--sheet={it}")))
-            .args(self.excluded.iter().map(|it| format!("--exclude={it}")))
-            .env_remove("RUST_BACKTRACE")
-            .stdin(input)
-            .stdout(Stdio::piped())
-            .stderr(messages.try_clone()?)
-            .spawn()
-            .context(
-                "the server can't start its own program to convert it: use `holdfast import FILE`",
-            )?;
-        let mut output = child.stdout.take().expect("it is piped");
-        let copied = io::copy(&mut output, to);
-        if copied.is_err() {
-            // It may have ended already.
-            drop(child.kill());
-        }
-        let status = child.wait()?;
-        copied?;
-        ensure!(
-            status.signal().is_none(),
-            "it is damaged, or needs more than {} MiB of memory or {CPU_SECONDS_MAX} s of CPU time: use `holdfast import FILE`, which has no such limits",
-            memory_bytes(file.len() as u64) >> 20
-        );
-        let mut message = Vec::new();
-        messages.rewind()?;
-        messages.take(MESSAGE_BYTES_MAX).read_to_end(&mut message)?;
-        let message = String::from_utf8_lossy(&message);
-        match status.code() {
-            Some(0) => Ok(message.lines().map(str::to_owned).collect()),
-            Some(1) => bail!("{}", message.trim_start_matches("holdfast: ").trim_end()),
-            _ => bail!("it is damaged"),
-        }
+        let mut flags = vec![format!("--name={}", self.name)];
+        flags.extend(self.sheet.map(|it| format!("--sheet={it}")));
+        flags.extend(self.excluded.iter().map(|it| format!("--exclude={it}")));
+        let mut to = child::Bounded {
+            out: to,
+            left: bytes_max,
+        };
+        child::run(
+            &flags,
+            file,
+            memory_bytes(file.len() as u64),
+            folder,
+            &mut to,
+        )
     }
 
     /// The work of that process: limits itself, and converts `file` to standard output. Notes go to
@@ -118,11 +75,7 @@ impl Conversion<'_> {
     /// # Errors
     /// The file can't be read or converted.
     pub fn run_here(&self, file: File) -> anyhow::Result<()> {
-        let limits = ProcessLimits {
-            cpu_seconds: CPU_SECONDS_MAX,
-            memory_bytes: memory_bytes(file.metadata()?.len()),
-        };
-        limit_this_process(limits).context("cannot limit the resources of the conversion")?;
+        child::limit(memory_bytes(file.metadata()?.len()))?;
         let mut output = BufWriter::new(io::stdout());
         if is_workbook(self.name) {
             let mut workbook = Workbook::open(file.try_clone()?)?;

@@ -16,6 +16,8 @@ use super::Replaced;
 use crate::{
     Options,
     collection::{DENSE_METRICS, ExportedIndex, METRIC},
+    documents::is_folders_key,
+    infer,
     layout::{field_for, is_left_out},
     names,
     plan::Planned,
@@ -40,7 +42,10 @@ impl Replaced<'_> {
     pub(crate) fn pass_on_properties(&self, planned: &mut Planned) {
         let Planned { new, schema, .. } = planned;
         let earlier = &self.old.properties;
-        for property in earlier.iter().filter(|it| !is_bookkeeping(&it.key)) {
+        let is_record = |key: &str| {
+            is_bookkeeping(key) || is_folders_key(key) || key == crate::documents::IMPORT_READING
+        };
+        for property in earlier.iter().filter(|it| !is_record(&it.key)) {
             let fits = match property.key.as_str() {
                 // The plan has chosen the zone already.
                 TIMEZONE => false,
@@ -173,6 +178,9 @@ impl Replaced<'_> {
             field.type_params.retain(|it| it.key == MAX_LENGTH);
             let analyzer = earlier.type_params.iter().filter(|it| it.key != MAX_LENGTH);
             field.type_params.extend(analyzer.cloned());
+            if function.r#type() == FunctionType::Bm25 {
+                infer::allow_matches(field);
+            }
         }
     }
 

@@ -71,6 +71,7 @@ export function moreOptions(onchange, initial) {
     input({ name, placeholder, onchange, value: initial[name] ?? "" }),
   );
   const generates = input({ type: "checkbox", onchange });
+  const documents = input({ type: "checkbox", onchange });
   const fields = OPTIONS.map(([name, label], at) => labelled(`${label} (--${name.replace("_", "-")})`, controls[at]));
   const list = (text = "") =>
     text
@@ -82,7 +83,13 @@ export function moreOptions(onchange, initial) {
       "details",
       {},
       h("summary", {}, "More options"),
-      h("div", { class: "options" }, fields, checkbox("Generate the keys", generates)),
+      h(
+        "div",
+        { class: "options" },
+        fields,
+        checkbox("Generate the keys", generates),
+        checkbox("Files that end with .txt are documents", documents),
+      ),
     ),
     /** @param {Choices} choices those of the table */
     over(choices) {
@@ -94,6 +101,7 @@ export function moreOptions(onchange, initial) {
         ...choices,
         ...((others.key || generates.checked) && { key: undefined, generate_key: generates.checked }),
         ...others,
+        documents: documents.checked || undefined,
         header_line: header_line && (Number(header_line) || header_line),
         types: { ...choices.types, ...Object.fromEntries(types) },
         exclude: [...choices.exclude, ...list(exclude)],
@@ -196,7 +204,7 @@ export function planTable(plan, choices, onChange) {
       ["Column", included, "value"],
       ["Field", name],
       ["Type", type],
-      isNew && ["Key", key],
+      isNew && !plan.passages && ["Key", key],
       isNew && ["Keyword search", searched("text", "keywords", "_bm25")],
       isNew && ["Embed", searched("embed", "meaning", "_embedding")],
       [
@@ -212,9 +220,10 @@ export function planTable(plan, choices, onChange) {
     h(
       "p",
       {},
-      `${count(plan.rows, "row")} for the ${isNew ? "new" : "existing"} collection `,
+      `${count(plan.rows, plan.passages ? "passage" : "row")} for the ${isNew ? "new" : "existing"} collection `,
       h("strong", {}, plan.collection),
-      !isNew && ". They replace rows that have the same keys.",
+      !isNew &&
+        `. They replace ${plan.passages ? "the passages of files with the same names" : "rows that have the same keys"}.`,
     ),
     isNew &&
       plan.fields.some((it) => it.key && it.column !== null) &&

@@ -51,7 +51,7 @@ export function upload({ dbName, collectionName, namespace }, picker) {
   const [outcome, shown, chosen] = [
     h("div", { "aria-live": "polite" }),
     h("div"),
-    muted("Parquet, Feather, Excel, CSV, JSON or JSON Lines"),
+    muted("Parquet, Feather, Excel, CSV or JSON tables, or Markdown, HTML, PDF, Word or text documents"),
   ];
   /** @type {File[]} */
   let files = [];
@@ -76,10 +76,13 @@ export function upload({ dbName, collectionName, namespace }, picker) {
   for (const action of actions) action.disabled = true;
 
   /** @param {ImportPlan} report */
-  function finish({ collection, written, skipped }) {
-    toast(
-      `Imported ${count(written, "row")} into ${collection}.${skipped ? ` ${number(skipped)} were there already.` : ""}`,
-    );
+  function finish({ collection, written, skipped, changes }) {
+    const sentences = [
+      `Imported ${count(written, changes ? "passage" : "row")} into ${collection}.`,
+      skipped && `${number(skipped)} were there already.`,
+      changes?.deleted && `Deleted ${count(changes.deleted, "passage")} of earlier versions.`,
+    ];
+    toast(sentences.filter(Boolean).join(" "));
     if (form.isConnected) go(hrefOf("collection", { dbName, collectionName: collection, namespace }));
   }
 
@@ -145,7 +148,7 @@ export function uploadPage(query) {
   return [
     heading(
       "Import",
-      "Make a collection from a file. You see its schema before anything is stored.",
+      "Make a collection from tables or documents. You see its schema before anything is stored.",
       button("Create a sample", () => createSample(dbName)),
     ),
     upload(
