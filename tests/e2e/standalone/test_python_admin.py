@@ -56,6 +56,27 @@ def test_files_and_frames_are_imported(holdfast, shop, tmp_path):
         admin.import_file(file)
 
 
+def test_a_folder_is_imported_and_synced(holdfast, shop, tmp_path):
+    admin, client = shop
+    (docs := tmp_path / "docs").mkdir()
+    for name in ("a.md", "b.md", "c.md", "draft.md"):
+        (docs / name).write_text(f"The file {name}")
+    stages = set()
+    done = admin.import_file(docs, exclude_paths="draft.*", progress=lambda stage, *_: stages.add(stage))
+    assert (done.collection, done.changes.added) == ("docs", 3) and "splitting" in stages
+    (docs / "a.md").write_text("Edited")
+    assert admin.import_file(docs / "a.md", "docs").changes.deleted == 1
+    (docs / "b.md").unlink()
+    (docs / "c.md").write_bytes(b"\0")
+    with pytest.raises(holdfast.IncompleteError, match=r"docs/c\.md: it is binary"):
+        admin.import_file(docs, sync=True)
+    assert rows(client, "docs", "path", "text") == [("docs/a.md", "Edited"), ("docs/c.md", "The file c.md")]
+    with pytest.raises(holdfast.AdminError, match="deletes 2 of 2 rows") as refusal:
+        admin.import_file(docs, sync=True, exclude_paths=["*"])
+    assert refusal.value.code == "invalid_argument"
+    assert admin.import_file(docs, sync=True, exclude_paths=["*"], yes=True).changes.deleted == 2
+
+
 def test_an_answer_that_breaks_off_is_an_error(holdfast):
     class Interrupted(BaseHTTPRequestHandler):
         def do_POST(self):
@@ -129,17 +150,22 @@ def test_login_and_tls(holdfast, start_server, tmp_path):
     admin = holdfast.Admin(uri, token=lambda: token, **files)
     token = admin.call("api-keys/create", {"expires_in": "1h"})["key"]
     assert admin.list_backups() == []
+    (document := tmp_path / "a.md").write_text("Text")
+    assert admin.import_file(document, dry_run=True).rows == 1
     with pytest.raises(holdfast.AdminError, match="certificate verify failed"):
         holdfast.Admin(uri, token=token).list_backups()
     with pytest.raises(ValueError, match="https"):
         holdfast.Admin(f"http://{server.grpc_address}", **files)
     token = "root:wrong"
-    with pytest.raises(holdfast.AdminError) as refused:
-        admin.list_backups()
-    assert refused.value.code == "unauthenticated"
+    for call in (admin.list_backups, lambda: admin.import_file(document)):
+        with pytest.raises(holdfast.AdminError) as refused:
+            call()
+        assert refused.value.code == "unauthenticated"
 
 
-def test_a_server_at_a_socket(holdfast):
+def test_a_server_at_a_socket(holdfast, tmp_path):
     # The path of a socket must be short.
     with tempfile.TemporaryDirectory(" a") as folder, holdfast.Server(folder, unix_socket=True) as server:
         assert holdfast.Admin(server.uri).backup("empty").rows == {}
+        (tmp_path / "a.md").write_text("Text")
+        assert holdfast.Admin(server.uri).import_file(tmp_path / "a.md", dry_run=True).rows == 1

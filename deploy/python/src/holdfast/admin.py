@@ -13,8 +13,9 @@ from typing import TYPE_CHECKING, Any
 from holdfast import wire
 from holdfast.connection import Connection
 from holdfast.errors import AdminError, IncompleteError
+from holdfast.folders import FileOptions, needs_command, run_import
 from holdfast.results import Backup, ChangeBatch, History, Imported, Restored, RestoredNamespace, RestoredRows
-from holdfast.upload import ImportOptions, upload, write_parquet
+from holdfast.upload import upload, write_parquet
 
 if TYPE_CHECKING:
     from typing import Unpack
@@ -57,13 +58,17 @@ class Admin:
         collection: str | None = None,
         *,
         progress: Callable[[str, int, int | None], object] | None = None,
-        **options: Unpack[ImportOptions],
+        **options: Unpack[FileOptions],
     ) -> Imported:
-        """Import one or more files of this machine. A collection that does not exist is created, indexed and loaded.
+        """Import files or folders of this machine, with tables or documents. With ``sync``, delete what they lack.
 
-        Its name is by default that of the first file. ``progress`` gets the stage, the rows so far and their total.
+        A collection that does not exist is created, indexed and loaded. Its name is by default that of the first
+        path. ``progress`` gets the stage, the rows so far and their total. If some documents can't be read, the
+        others are imported, and ``IncompleteError`` is raised.
         """
         paths = [Path(path)] if isinstance(path, (str, os.PathLike)) else [Path(one) for one in path]
+        if needs_command(paths, options):
+            return wire.imported(run_import(self._connection, paths, self.database, collection, options, progress))
         request = {"database": self.database, "collection": collection, **options}
         return wire.imported(upload(self._connection, paths, request, progress))
 
@@ -73,7 +78,7 @@ class Admin:
         collection: str,
         *,
         progress: Callable[[str, int, int | None], object] | None = None,
-        **options: Unpack[ImportOptions],
+        **options: Unpack[FileOptions],
     ) -> Imported:
         """Like ``import_file``, for a data frame of pandas or polars, or a table of Arrow."""
         with tempfile.TemporaryDirectory() as folder:

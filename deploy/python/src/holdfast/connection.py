@@ -11,6 +11,7 @@ import ssl
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
+from pathlib import Path
 from typing import Any
 from urllib.parse import unquote_to_bytes, urlsplit
 
@@ -41,6 +42,7 @@ class Connection:
         is_web = self._url.scheme in ("http", "https") and self._url.hostname and self._url.path in ("", "/")
         if not is_web and self._url.scheme != "unix":
             raise ValueError("the address must be http://HOST:PORT, https://HOST:PORT or unix:PATH")
+        self._files = {"ca-file": ca_file, "cert-file": cert_file, "key-file": key_file}
         self._tls = None
         if self._url.scheme == "https":
             self._tls = ssl.create_default_context(cafile=ca_file)
@@ -70,8 +72,7 @@ class Connection:
     def post(self, route: str, body: Iterable[bytes], size: int, media_type: str) -> Iterator[HTTPResponse]:
         """Send a body in pieces. The answer has the status 200."""
         headers = {"Content-Type": media_type, "Content-Length": str(size)}
-        token = self._token() if callable(self._token) else self._token
-        if token:
+        if token := self._current_token():
             headers["Authorization"] = "Basic " + base64.b64encode(token.encode()).decode()
         with contextlib.closing(self._connect()) as connection:
             try:
@@ -90,6 +91,25 @@ class Connection:
         """Parse the complete lines of an answer in JSON Lines."""
         while (line := self._receive(answer.readline)).endswith(b"\n"):
             yield json.loads(line)
+
+    def flags(self, private: Path) -> list[str]:
+        """Return the flags with which the binary connects likewise. A token is written to the ``private`` folder."""
+        files = dict(self._files)
+        if self._tls and not files["ca-file"]:
+            files["ca-file"] = ssl.get_default_verify_paths().cafile
+            if not files["ca-file"]:
+                raise AdminError("invalid_argument", "this system has no file of CAs: pass ca_file")
+        if self._tls and not files["key-file"]:
+            files["key-file"] = files["cert-file"]
+        if token := self._current_token():
+            files["token-file"] = private / "token"
+            (private / "token").write_text(token, encoding="utf-8")
+        is_socket = self._url.scheme == "unix"
+        server = "unix:" + os.fsdecode(unquote_to_bytes(self._url.path)) if is_socket else self._uri
+        return [f"--server={server}", *(f"--{flag}={os.fspath(file)}" for flag, file in files.items() if file)]
+
+    def _current_token(self) -> str | None:
+        return self._token() if callable(self._token) else self._token
 
     def _connect(self) -> HTTPConnection:
         host = self._url.netloc or "localhost"

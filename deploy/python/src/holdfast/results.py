@@ -21,8 +21,22 @@ class Field:
 
 
 @dataclass(frozen=True)
+class Differences:
+    """How the rows of the files differed from the stored ones, and how many a model has ``embedded``."""
+
+    added: int
+    changed: int
+    deleted: int
+    unchanged: int
+    embedded: int
+
+
+@dataclass(frozen=True)
 class Imported:
-    """An import. Of the ``rows`` in the files, those are ``skipped`` that an earlier attempt has stored."""
+    """An import. Of the ``rows`` in the files, those are ``skipped`` that an earlier attempt has stored.
+
+    A sync and an import of documents also count their ``changes``.
+    """
 
     collection: str
     fields: list[Field]
@@ -30,6 +44,7 @@ class Imported:
     written: int
     skipped: int
     notes: list[str]
+    changes: Differences | None = None
 
 
 @dataclass(frozen=True)

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypedDict
 
 from holdfast.connection import Connection
-from holdfast.errors import AdminError
+from holdfast.errors import AdminError, IncompleteError
 
 PIECE_BYTES = 1 << 20
 
@@ -64,14 +64,24 @@ def upload(
 
     total = len(head) + sum(size for _, size in sizes)
     with connection.post("import", body(), total, "application/octet-stream") as answer:
-        for line in connection.lines(answer):
-            if "done" in line:
-                return line["done"]
-            if "failed" in line:
-                raise AdminError(line["failed"]["code"], line["failed"]["message"])
-            if progress and (step := line.get("progress")):
-                progress(step["stage"], step["rows"], step["total"])
-    raise AdminError("outcome_unknown", "the import was interrupted: repeat it, which stores no row twice")
+        report = outcome(connection.lines(answer), progress)
+    if report is None:
+        raise AdminError("outcome_unknown", "the import was interrupted: repeat it, which stores no row twice")
+    return report
+
+
+def outcome(lines: Iterable[Any], progress: Callable[[str, int, int | None], object] | None) -> Any:
+    """Follow the lines of an import, and return its report. That is ``None`` if the lines end early."""
+    for line in lines:
+        if line.get("damage"):
+            raise IncompleteError(line["done"] | {"damage": line["damage"]})
+        if "done" in line:
+            return line["done"]
+        if "failed" in line:
+            raise AdminError(line["failed"]["code"], line["failed"]["message"])
+        if progress and (step := line.get("progress")):
+            progress(step["stage"], step["rows"], step["total"])
+    return None
 
 
 def write_parquet(frame: Any, path: Path) -> None:

@@ -10,6 +10,7 @@ from holdfast.results import (
     Backup,
     Change,
     ChangeBatch,
+    Differences,
     Event,
     Field,
     History,
@@ -44,7 +45,8 @@ def moment(at: datetime | str | int) -> str:
 
 def imported(report: dict[str, Any]) -> Imported:
     """Read the last line of an import."""
-    return _build(Imported, report, fields=[_build(Field, field) for field in report["fields"]])
+    changes = _build(Differences, report["changes"]) if "changes" in report else None
+    return _build(Imported, report, fields=[_build(Field, field) for field in report["fields"]], changes=changes)
 
 
 def restored(report: dict[str, Any]) -> Restored:
