@@ -44,9 +44,6 @@ pub use uploaded::{UploadedDocuments, are_documents, cut_here};
 
 use crate::{Input, Options, Stage, Unreadable, collection::Existing, report::Observer};
 
-pub(crate) const IMPORT_READING: &str = "import.reading";
-pub(crate) const IMPORT_FOLDERS: &str = "import.folders";
-
 /// The column with the path of a passage's document.
 pub(crate) const PATH: &str = "path";
 /// The column with the page of a passage. It is null unless the document is a PDF file.

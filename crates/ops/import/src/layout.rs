@@ -252,7 +252,7 @@ pub(crate) fn check_embedded(
                 flags.push(option("--model-param", &format!("{key}={value}")));
             }
             bail!(
-                "--embed: the collection exists, and no model reads its field {}. `{}` adds the embeddings; then run the import again",
+                "--embed: the collection exists, and no model reads its field {}. `{}` adds the embeddings; then run the import again. A search uses both them and the keywords with anns_field=\"*\"",
                 field.name,
                 commands.line(format!("models change {} {collection}", flags.join(" ")))
             );

@@ -97,6 +97,12 @@ pub const IMPORT_ALLOWS_KEYS: &str = "import.allows_keys";
 pub const IMPORT_CHECKPOINT: &str = "import.checkpoint";
 /// Collection property: the size of the passages that documents were cut into.
 pub const IMPORT_PASSAGE_TOKENS: &str = "import.passage_tokens";
+/// Collection property: the version of the rules by which documents became passages. Release 0.6.0 sets
+/// none, and has the first.
+pub const IMPORT_READING: &str = "import.reading";
+/// Collection property: the folders that documents were imported from. Those of a namespace or a
+/// partition are under this key with a dot and its name.
+pub const IMPORT_FOLDERS: &str = "import.folders";
 /// Collection property: the value of `--decimal` for syncs and replacements that name none.
 pub const IMPORT_DECIMAL: &str = "import.decimal";
 /// Collection property: the value of `--date-order` for syncs and replacements that name none.

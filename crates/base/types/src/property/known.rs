@@ -83,6 +83,8 @@ const COLLECTION: &[(&str, Support)] = &[
     (IMPORT_ALLOWS_KEYS, Bookkeeping(ValueKind::Any)),
     (IMPORT_CHECKPOINT, Bookkeeping(ValueKind::Any)),
     (IMPORT_PASSAGE_TOKENS, Bookkeeping(ValueKind::Any)),
+    (IMPORT_READING, Bookkeeping(ValueKind::Any)),
+    (IMPORT_FOLDERS, Bookkeeping(ValueKind::Any)),
     (IMPORT_DECIMAL, Bookkeeping(ValueKind::Any)),
     (IMPORT_DATE_ORDER, Bookkeeping(ValueKind::Any)),
     (IMPORT_REPLACED, Bookkeeping(ValueKind::Any)),

@@ -13,9 +13,10 @@ use holdfast_proto::{
     kv::{self, pair},
     milvus::common::KeyValuePair,
 };
+use holdfast_types::property::IMPORT_FOLDERS;
 use serde::{Deserialize, Serialize};
 
-use super::{IMPORT_FOLDERS, Patterns};
+use super::Patterns;
 use crate::{Options, collection::DEFAULT_PARTITION};
 
 /// Maximum size of what a collection remembers for all its namespaces and partitions. Each description

@@ -7,9 +7,12 @@ use holdfast_proto::{
     kv::{self, pair},
     milvus::common::KeyValuePair,
 };
-use holdfast_types::{FunctionKind, property::IMPORT_PASSAGE_TOKENS};
+use holdfast_types::{
+    FunctionKind,
+    property::{IMPORT_PASSAGE_TOKENS, IMPORT_READING},
+};
 
-use super::{IMPORT_READING, MODEL_TOKENS, Passages, TOKENS_DEFAULT};
+use super::{MODEL_TOKENS, Passages, TOKENS_DEFAULT};
 use crate::{
     Options,
     collection::{self, Existing},

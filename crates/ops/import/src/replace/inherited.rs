@@ -42,9 +42,7 @@ impl Replaced<'_> {
     pub(crate) fn pass_on_properties(&self, planned: &mut Planned) {
         let Planned { new, schema, .. } = planned;
         let earlier = &self.old.properties;
-        let is_record = |key: &str| {
-            is_bookkeeping(key) || is_folders_key(key) || key == crate::documents::IMPORT_READING
-        };
+        let is_record = |key: &str| is_bookkeeping(key) || is_folders_key(key);
         for property in earlier.iter().filter(|it| !is_record(&it.key)) {
             let fits = match property.key.as_str() {
                 // The plan has chosen the zone already.
