@@ -175,7 +175,7 @@ impl Options {
             .find(|it| asked.is_none_or(|name| name == *it));
         name.ok_or_else(|| {
             let asked = asked.unwrap_or("default");
-            Failure::invalid(format!("local model {asked:?}: this server allows only {allowed:?}; the operator can add a model to models.local"))
+            Failure::invalid(format!("local model {asked:?}: this server allows only {allowed:?}; the operator can add a model to models.local, in the configuration file or in HOLDFAST_MODELS__LOCAL, and restart the server"))
         })
     }
 }

@@ -10,7 +10,10 @@ use holdfast_proto::{
     kv::pair,
     milvus::{
         common::{ConsistencyLevel, DslType, PlaceholderGroup, PlaceholderValue},
-        milvus::{AllocTimestampRequest, QueryRequest, SearchRequest, search_request::SearchInput},
+        milvus::{
+            AllocTimestampRequest, QueryRequest, SearchRequest, SearchResults,
+            search_request::SearchInput,
+        },
         schema::FieldData,
     },
 };
@@ -25,6 +28,8 @@ use crate::export::pages::last_of;
 /// Minimum number of hits to request for each fused ranking, so that a small limit does not change
 /// the top hit.
 const FUSED_HITS_MIN: u64 = 100;
+/// How a server of release 0.6.0 or earlier refuses a text without a field.
+const NEEDS_A_FIELD: &str = "multiple anns_fields exist";
 
 /// The values of a row, with its dynamic keys beside its fields.
 pub type Row = Map<String, Value>;
@@ -136,7 +141,7 @@ async fn last_write(at: Collection<'_>, selection: &Selection) -> anyhow::Result
 }
 
 /// The best rows for a text, or for a vector in JSON. Without `fields`, a text is looked for in all fields
-/// that functions fill, and their rankings are fused.
+/// that functions fill, and their rankings are fused. With `group_by`, each value of that field has one hit.
 ///
 /// # Errors
 /// No field takes such a query, or the server refuses a call.
@@ -144,6 +149,7 @@ pub async fn search(
     at: Collection<'_>,
     query: &str,
     fields: &[String],
+    group_by: Option<&str>,
     selection: &Selection,
 ) -> anyhow::Result<Vec<Hit>> {
     let schema = schema(at, selection).await?;
@@ -172,7 +178,17 @@ pub async fn search(
             None => FieldQuery::of_text(&field.name, query),
         });
     }
-    search_fields(at, &schema, queries, selection).await
+    let searcher = Searcher::new(at, &schema, selection, group_by);
+    if fields.is_empty() && queries.len() > 1 && schema.default_anns_field().is_none() {
+        match searcher.one(FieldQuery::of_text("", query)).await {
+            Err(error) if format!("{error:#}").contains(NEEDS_A_FIELD) => {}
+            hits => return hits,
+        }
+    }
+    match <[FieldQuery<'_>; 1]>::try_from(queries) {
+        Ok([only]) => searcher.one(only).await,
+        Err(queries) => searcher.fused(queries).await,
+    }
 }
 
 /// The best rows for a text in one vector field, which may be a shadow field.
@@ -186,12 +202,13 @@ pub async fn search_by_text(
     selection: &Selection,
 ) -> anyhow::Result<Vec<Hit>> {
     let schema = schema(at, selection).await?;
-    let queries = vec![FieldQuery::of_text(field, text)];
-    search_fields(at, &schema, queries, selection).await
+    let searcher = Searcher::new(at, &schema, selection, None);
+    searcher.one(FieldQuery::of_text(field, text)).await
 }
 
 /// What is searched for in one field.
 struct FieldQuery<'q> {
+    /// Empty if the server is to choose the fields.
     field: &'q str,
     data_type: &'q DataType,
     value: Vec<u8>,
@@ -207,82 +224,99 @@ impl<'q> FieldQuery<'q> {
     }
 }
 
-/// Searches each field, and fuses the rankings if there are several.
-async fn search_fields(
-    at: Collection<'_>,
-    schema: &CollectionSchema,
-    queries: Vec<FieldQuery<'_>>,
-    selection: &Selection,
-) -> anyhow::Result<Vec<Hit>> {
-    let output = Output::new(schema, &selection.fields);
-    let mut searches = Vec::new();
-    let topk = if queries.len() > 1 {
-        selection.limit.max(FUSED_HITS_MIN)
-    } else {
-        selection.limit
-    };
-    for FieldQuery {
-        field,
-        data_type,
-        value,
-    } in queries
-    {
-        let placeholders = vec![PlaceholderValue {
-            tag: "$0".to_owned(),
-            r#type: data_type.wire_number(),
-            values: vec![value.into()],
-            ..PlaceholderValue::default()
-        }];
-        searches.push(request!(SearchRequest, at,
-            dsl: selection.filter.clone(),
-            namespace: selection.namespace.clone(),
-            dsl_type: DslType::BoolExprV1.into(),
-            nq: 1,
-            search_input: Some(SearchInput::PlaceholderGroup(PlaceholderGroup { placeholders }.encode_to_vec().into())),
-            search_params: vec![pair("anns_field", field), pair("topk", topk.to_string())],
-            consistency_level: ConsistencyLevel::Strong.into(),
-        ));
-    }
-    let output_fields = output.names.clone();
-    let answer = match <[SearchRequest; 1]>::try_from(searches) {
-        Ok([only]) => {
-            at.server
-                .call(SearchRequest {
-                    output_fields,
-                    ..only
-                })
-                .await?
-        }
-        Err(searches) => {
-            let hybrid = request!(HybridSearchRequest, at,
-                requests: searches,
-                namespace: selection.namespace.clone(),
-                rank_params: vec![pair("limit", selection.limit.to_string())],
-                output_fields: output.names.clone(),
-                consistency_level: ConsistencyLevel::Strong.into(),
-            );
-            at.server.call(hybrid).await?
-        }
-    };
-    let found = answer.results.context("the server has sent no results")?;
-    let rows = output.rows(found.fields_data)?;
-    ensure!(
-        rows.len() == found.scores.len(),
-        "the server has sent hits without their fields"
-    );
-    let hit = |(entity, distance): (Row, f32)| Hit {
-        id: entity
-            .get(&schema.primary().name)
-            .cloned()
-            .unwrap_or_default(),
-        distance,
-        entity,
-    };
-    Ok(rows.into_iter().zip(found.scores).map(hit).collect())
+/// Sends searches, and reads their hits.
+struct Searcher<'s> {
+    at: Collection<'s>,
+    key: &'s str,
+    selection: &'s Selection,
+    group_by: Option<&'s str>,
+    output: Output,
 }
 
-/// The schema of a collection. Fails if the selection's namespace does not fit it.
-async fn schema(at: Collection<'_>, selection: &Selection) -> anyhow::Result<CollectionSchema> {
+impl<'s> Searcher<'s> {
+    fn new(
+        at: Collection<'s>,
+        schema: &'s CollectionSchema,
+        selection: &'s Selection,
+        group_by: Option<&'s str>,
+    ) -> Self {
+        Self {
+            at,
+            key: &schema.primary().name,
+            selection,
+            group_by,
+            output: Output::new(schema, &selection.fields),
+        }
+    }
+
+    async fn one(&self, query: FieldQuery<'_>) -> anyhow::Result<Vec<Hit>> {
+        let search = SearchRequest {
+            output_fields: self.output.names.clone(),
+            ..self.request(query, self.selection.limit)
+        };
+        self.hits(self.at.server.call(search).await?)
+    }
+
+    /// Searches each field, and fuses the rankings.
+    async fn fused(&self, queries: Vec<FieldQuery<'_>>) -> anyhow::Result<Vec<Hit>> {
+        let (at, limit) = (self.at, self.selection.limit);
+        let request = |query| self.request(query, limit.max(FUSED_HITS_MIN));
+        let hybrid = request!(HybridSearchRequest, at,
+            requests: queries.into_iter().map(request).collect(),
+            namespace: self.selection.namespace.clone(),
+            rank_params: vec![pair("limit", limit.to_string())],
+            output_fields: self.output.names.clone(),
+            consistency_level: ConsistencyLevel::Strong.into(),
+        );
+        self.hits(at.server.call(hybrid).await?)
+    }
+
+    fn request(&self, query: FieldQuery<'_>, limit: u64) -> SearchRequest {
+        let placeholders = vec![PlaceholderValue {
+            tag: "$0".to_owned(),
+            r#type: query.data_type.wire_number(),
+            values: vec![query.value.into()],
+            ..PlaceholderValue::default()
+        }];
+        let input = PlaceholderGroup { placeholders }.encode_to_vec();
+        let mut params = vec![
+            pair("anns_field", query.field),
+            pair("topk", limit.to_string()),
+        ];
+        params.extend(self.group_by.map(|field| pair("group_by_field", field)));
+        let at = self.at;
+        request!(SearchRequest, at,
+            dsl: self.selection.filter.clone(),
+            namespace: self.selection.namespace.clone(),
+            dsl_type: DslType::BoolExprV1.into(),
+            nq: 1,
+            search_input: Some(SearchInput::PlaceholderGroup(input.into())),
+            search_params: params,
+            consistency_level: ConsistencyLevel::Strong.into(),
+        )
+    }
+
+    fn hits(&self, answer: SearchResults) -> anyhow::Result<Vec<Hit>> {
+        let found = answer.results.context("the server has sent no results")?;
+        let rows = self.output.rows(found.fields_data)?;
+        ensure!(
+            rows.len() == found.scores.len(),
+            "the server has sent hits without their fields"
+        );
+        let hit = |(entity, distance): (Row, f32)| Hit {
+            id: entity.get(self.key).cloned().unwrap_or_default(),
+            distance,
+            entity,
+        };
+        Ok(rows.into_iter().zip(found.scores).map(hit).collect())
+    }
+}
+
+/// The schema of a collection.
+///
+/// # Errors
+/// The selection's namespace does not fit the collection, or the server refuses the call.
+pub async fn schema(at: Collection<'_>, selection: &Selection) -> anyhow::Result<CollectionSchema> {
     let describe = request!(DescribeCollectionRequest, at);
     let schema = at.server.call(describe).await?.schema.unwrap_or_default();
     let name = at.name;

@@ -1,5 +1,7 @@
 //! `holdfast search`, `query`, `delete`, `namespaces` and `drop`.
 
+mod wrapped;
+
 use std::io::Write;
 
 use anyhow::{Context, ensure};
@@ -31,6 +33,8 @@ use crate::{
 
 /// Longer values are cut in a table, unless --fields names them.
 const CELL_CHARS_MAX: usize = 120;
+/// The same for hits that are shown as paragraphs.
+const PARAGRAPH_CHARS_MAX: usize = 360;
 
 #[derive(Debug, Args)]
 struct RowFlags {
@@ -59,6 +63,9 @@ pub struct SearchFlags {
     /// the collection has both.
     #[arg(long = "in", value_name = "FIELD")]
     within: Vec<String>,
+    /// Show only the best hit for each value of this field, such as path for one passage of each document.
+    #[arg(long, value_name = "FIELD")]
+    group_by: Option<String>,
     /// Maximum number of hits.
     #[arg(long, default_value_t = 10)]
     limit: u64,
@@ -154,16 +161,13 @@ impl RowFlags {
         let mut table = Table::new(&[score.as_slice(), &names].concat());
         for (score, row) in rows {
             let cell = |name: &&str| {
-                let text = match row.get(*name).unwrap_or(&Value::Null) {
-                    Value::String(text) => text.clone(),
-                    other => other.to_string(),
+                let value = row.get(*name).unwrap_or(&Value::Null);
+                let text = if score.is_some() {
+                    running_text(value)
+                } else {
+                    text_of(value)
                 };
-                match text.char_indices().nth(CELL_CHARS_MAX) {
-                    Some((end, _)) if !self.fields.iter().any(|it| it == name) => {
-                        format!("{}…", &text[..end])
-                    }
-                    _ => text,
-                }
+                self.cut(name, text, CELL_CHARS_MAX)
             };
             table.row(
                 score
@@ -176,6 +180,30 @@ impl RowFlags {
         table.print(&mut text, "no rows match");
         text
     }
+
+    /// Shortens the text of a field, unless --fields names it.
+    fn cut(&self, name: &str, text: String, chars_max: usize) -> String {
+        match text.char_indices().nth(chars_max) {
+            Some((end, _)) if !self.fields.iter().any(|it| it == name) => {
+                format!("{}…", &text[..end])
+            }
+            _ => text,
+        }
+    }
+}
+
+fn text_of(value: &Value) -> String {
+    match value {
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    }
+}
+
+/// A value as text, with a space in place of each break between its lines.
+fn running_text(value: &Value) -> String {
+    let text = text_of(value);
+    let lines = text.lines().map(str::trim).filter(|it| !it.is_empty());
+    Vec::from_iter(lines).join(" ")
 }
 
 /// Runs `holdfast search`. Returns its output.
@@ -186,13 +214,22 @@ pub async fn search(remote: &RemoteFlags, flags: &SearchFlags) -> anyhow::Result
         name,
     };
     let selection = flags.rows.selection(flags.limit);
-    let hits = rows::search(at, &flags.query, &flags.within, &selection);
+    let group_by = flags.group_by.as_deref();
+    let hits = rows::search(at, &flags.query, &flags.within, group_by, &selection);
     let hits = names::needing(remote, &flags.rows.collection, hits).await?;
     if remote.json {
         return Ok(serde_json::to_string_pretty(&hits)? + "\n");
     }
-    let scored = hits.into_iter().map(|it| (Some(it.distance), it.entity));
-    Ok(flags.rows.table(&Vec::from_iter(scored)))
+    let scored = hits.iter().map(|it| (Some(it.distance), it.entity.clone()));
+    let table = flags.rows.table(&Vec::from_iter(scored));
+    let Some(width) = wrapped::terminal_width().filter(|it| !wrapped::fits(&table, *it)) else {
+        return Ok(table);
+    };
+    Ok(wrapped::paragraphs(&hits, width, |name, value| {
+        flags
+            .rows
+            .cut(name, running_text(value), PARAGRAPH_CHARS_MAX)
+    }))
 }
 
 /// Runs `holdfast query`. Returns its output.

@@ -324,17 +324,19 @@ impl Draft<'_> {
         if functions.any(|it| it.r#type() == kind && it.input_field_names.contains(&input)) {
             return Ok(());
         }
-        let mut guessed = None;
+        let mut guessed = Vec::new();
         if kind == FunctionType::Bm25
             && options.analyzer.is_none()
             && kv::get(&self.field_of(column)?.type_params, ENABLE_ANALYZER).is_none()
-            && let Some((profile, _)) = self.placed.iter().find(|it| it.0.name == column)
-            && let Some((language, analyzer)) = crate::language::analyzer_for(&profile.sample)
         {
-            self.notes.push(format!(
-                "Column {column:?} is searched as {language}. --analyzer chooses another way."
-            ));
-            guessed = Some(analyzer.to_string());
+            let placed = self.placed.iter().find(|it| it.0.name == column);
+            let guess = crate::language::guess(placed.map_or("", |it| &it.0.sample));
+            self.notes.extend(guess.language.map(|language| {
+                format!(
+                    "Column {column:?} is searched as {language}. --analyzer chooses another way."
+                )
+            }));
+            guessed = guess.params;
         }
         let text = self.field_of(column)?;
         ensure!(
@@ -350,11 +352,11 @@ impl Draft<'_> {
                     serde_json::json!({ "type": it }).to_string()
                 }
             });
+            text.type_params
+                .retain(|it| kv::get(&guessed, &it.key).is_none());
+            text.type_params.extend(guessed);
             let on = || Some("true".to_owned());
-            for (key, value) in [
-                (ENABLE_ANALYZER, on()),
-                (ANALYZER_PARAMS, analyzer.or(guessed)),
-            ] {
+            for (key, value) in [(ENABLE_ANALYZER, on()), (ANALYZER_PARAMS, analyzer)] {
                 if let Some(value) = value {
                     text.type_params.retain(|it| it.key != key);
                     text.type_params.push(pair(key, value));

@@ -20,6 +20,7 @@ use crate::{
 
 const MAX_LENGTH: &str = "max_length";
 pub(crate) const MAX_CAPACITY: &str = "max_capacity";
+const QUERY_STOP_WORDS: &str = "query_stop_words";
 const DESCRIPTION: &str = "field.description";
 /// Another name for [`MMAP`], which old and new clients send.
 const MMAP_ALIAS: &str = "mmap_enabled";
@@ -199,6 +200,7 @@ pub(crate) fn alter_params(field: &mut FieldSchema, change: &AlterParams) -> Res
             }
             // The proxy has checked the definition.
             ENABLE_ANALYZER | ANALYZER_PARAMS => {}
+            QUERY_STOP_WORDS if field.enables_analyzer() => {}
             DESCRIPTION => field.description.clone_from(value),
             _ => {
                 return Err(Failure::invalid(format!(

@@ -30,6 +30,7 @@
 //! | `explain`     | what a search did, as an output field                              |
 //! | `columns`     | the output fields of an answer, encoded while they are read        |
 //! | `hybrid`      | several searches, ranked together                                  |
+//! | `all_fields`  | a search by text that names no field                               |
 //! | `rerank`      | the functions of a request that rank its hits                      |
 //! | `boost`       | higher scores for rows that pass a filter                          |
 //! | `model`       | scores by a model server                                           |
@@ -42,6 +43,7 @@
 //! | `elements`    | queries by element of an array of structs                          |
 
 mod aggregates;
+mod all_fields;
 pub(crate) mod boost;
 mod buckets;
 pub(crate) mod cells;

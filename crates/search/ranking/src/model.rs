@@ -1,7 +1,7 @@
 //! Reranking by a model that scores how relevant each text is to the query.
 
 use holdfast_segment::Cell;
-use holdfast_types::Failure;
+use holdfast_types::{Code, Failure};
 
 use crate::params::unsupported;
 
@@ -48,9 +48,12 @@ impl ModelRanker {
             Some("vllm") => Provider::Vllm,
             Some("tei") => Provider::Tei,
             Some(other) => {
-                return Err(unsupported(&format!(
-                    "provider {other:?}: only vllm and tei"
-                )));
+                return Err(Failure::new(
+                    Code::Unsupported,
+                    format!(
+                        "provider {other:?} is not supported for ranking: run the model on a server, and name \"tei\" or \"vllm\""
+                    ),
+                ));
             }
             None => {
                 return Err(Failure::invalid(

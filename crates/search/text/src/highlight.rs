@@ -2,7 +2,7 @@
 
 use std::{collections::HashSet, convert::Infallible};
 
-use crate::{Analyzer, Version, unicode::is_mark};
+use crate::{Analyzer, QueryStopWords, Token, Version, unicode::is_mark};
 
 /// How fragments are cut and marked. The default is that of Milvus.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,11 +39,20 @@ pub struct HighlightTerms(HashSet<String>);
 impl HighlightTerms {
     /// Adds the terms of a query.
     pub fn add(&mut self, analyzer: &Analyzer, query: &str) {
-        analyzer.analyze_query(query, |token| {
-            if !self.0.contains(&token.text) {
-                self.0.insert(token.text.clone());
-            }
-        });
+        analyzer.analyze_query(query, |token| self.insert(token));
+    }
+
+    /// Adds the terms by which BM25 searches for a query.
+    pub fn add_searched(&mut self, analyzer: &Analyzer, query: &str, stop_words: QueryStopWords) {
+        if !stop_words.for_each_other(analyzer, query, |token| self.insert(token)) {
+            self.add(analyzer, query);
+        }
+    }
+
+    fn insert(&mut self, token: &Token) {
+        if !self.0.contains(&token.text) {
+            self.0.insert(token.text.clone());
+        }
     }
 
     /// The fragments of `text` that contain one of the terms. Their order is that in the text.

@@ -11,6 +11,7 @@
 //! | [`inverted`]   | from terms to rows and positions: the text index of a segment      |
 //! | [`highlight`]  | fragments of a text with the terms of a query marked               |
 //! | [`version`]    | the versions of the rules, and how a field keeps its own           |
+//! | `query_stop_words` | the words that BM25 leaves out of queries                      |
 //! | `token`        | tokens, and where they stand among the words of their text         |
 //! | `unicode`      | combining marks, and the composed form of texts                    |
 //! | `stop`         | ends work that nobody waits for                                    |
@@ -32,6 +33,7 @@ pub mod inverted;
 pub mod matching;
 pub mod minhash;
 mod params;
+mod query_stop_words;
 mod recent;
 mod stop;
 pub mod terms;
@@ -44,6 +46,7 @@ pub use analyzer::Analyzer;
 pub use field::{FieldAnalyzer, MultiAnalyzer};
 pub use minhash::MinHasher;
 pub use params::InvalidAnalyzer;
+pub use query_stop_words::{QUERY_STOP_WORDS, QueryStopWords};
 pub use terms::{term_frequencies, term_id};
 pub use token::Token;
 pub use version::Version;

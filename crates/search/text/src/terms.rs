@@ -1,6 +1,6 @@
 //! Terms as numbers: the dimensions of the sparse vectors that BM25 compares.
 
-use crate::Analyzer;
+use crate::{Analyzer, QueryStopWords, Token};
 
 /// Number of leading bytes of a term that are hashed. Terms that differ only after them get the
 /// same id.
@@ -17,12 +17,31 @@ pub fn term_id(term: &str) -> u32 {
     }
 }
 
-/// How often a text has each of its terms, ascending by term: the sparse vector of a document, and
-/// of a query. A text without tokens has none.
+/// How often a text has each of its terms, ascending by term: the sparse vector of a document. A
+/// text without tokens has none.
 #[must_use]
 pub fn term_frequencies(analyzer: &Analyzer, text: &str) -> Vec<(u32, f32)> {
     let mut ids = Vec::new();
     analyzer.for_each_token(text, |term, _| ids.push(term_id(term)));
+    frequencies(ids)
+}
+
+/// Like [`term_frequencies`], for a query.
+#[must_use]
+pub fn query_frequencies(
+    analyzer: &Analyzer,
+    query: &str,
+    stop_words: QueryStopWords,
+) -> Vec<(u32, f32)> {
+    let mut ids = Vec::new();
+    let mut add = |token: &Token| ids.push(term_id(&token.text));
+    if !stop_words.for_each_other(analyzer, query, &mut add) {
+        analyzer.analyze(query, add);
+    }
+    frequencies(ids)
+}
+
+fn frequencies(mut ids: Vec<u32>) -> Vec<(u32, f32)> {
     ids.sort_unstable();
     ids.chunk_by(|a, b| a == b)
         .map(|same| (same[0], same.len() as f32))

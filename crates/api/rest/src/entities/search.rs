@@ -23,7 +23,7 @@ use crate::{
         ranking::{self, FunctionChain, Highlighter},
         rows::RowsReply,
         schema,
-        search_data::{part_vectors, placeholders, queries_of},
+        search_data::{Queries, has_strings, part_vectors, placeholders, queries_of},
         templates,
     },
     grpc::{Encoded, Rpc},
@@ -78,7 +78,8 @@ pub(crate) struct Search {
     /// Primary keys whose vectors are searched for, in place of `data`.
     #[serde(default)]
     ids: Raw,
-    /// The vector field. A collection with one needs no name.
+    /// The vector field. A collection with one needs no name. Without it, or with `*`, a text is searched
+    /// by keywords and by meaning.
     #[serde(default)]
     anns_field: String,
     #[serde(default)]
@@ -189,12 +190,19 @@ pub(crate) async fn search(call: Call, request: Search) -> Result<RowsReply, Ref
             SearchInput::Ids(keys.await?)
         }
         None => {
-            let queries = queries_of(&schema, &request.anns_field)?;
+            let queries = queries_of(&schema, &request.anns_field);
+            let is_any_field = ["", "*"].contains(&request.anns_field.as_str());
+            let may_be_texts = is_any_field && !schema.functions.is_empty();
             let text = call.text.clone();
             let memory = Arc::clone(&call.memory);
             let vectors = call.compute(text.len(), move || {
                 let data = json::member(json::text(&text)?, "data")?;
                 let data = data.ok_or_else(|| Refusal::missing("data"))?;
+                let queries = match queries {
+                    // The proxy chooses the fields for texts.
+                    Err(_) if may_be_texts && has_strings(data) => Queries::Texts,
+                    queries => queries?,
+                };
                 placeholders(queries, data, &memory, &mut text.len())
             });
             SearchInput::PlaceholderGroup(vectors.await?)

@@ -89,10 +89,9 @@ impl Queries {
 
     /// The type of the vectors in a list of queries. `None` if it has texts.
     fn vector_type(self, data: &str) -> Option<VectorType> {
-        let first = data.trim_start().strip_prefix('[').unwrap_or("");
         match self {
             Self::Texts => None,
-            Self::VectorsOrTexts(_) if first.trim_start().starts_with('"') => None,
+            Self::VectorsOrTexts(_) if has_strings(data) => None,
             Self::Vectors(vector)
             | Self::VectorsOrTexts(vector)
             | Self::VectorsOrLists(vector, _) => Some(vector),
@@ -108,6 +107,12 @@ impl Queries {
         let first = query.strip_prefix('[')?.trim_start();
         first.starts_with(['[', '"']).then_some((vector, bytes))
     }
+}
+
+/// Whether a list of queries begins with a string.
+pub(super) fn has_strings(data: &str) -> bool {
+    let first = data.trim_start().strip_prefix('[').unwrap_or("");
+    first.trim_start().starts_with('"')
 }
 
 /// The query vectors of each search in a hybrid search.

@@ -10,7 +10,7 @@ use holdfast_admin::{
 };
 use holdfast_client::{Client, server::Collection};
 use holdfast_proto::admin::FieldModel;
-use holdfast_types::counted;
+use holdfast_types::{CollectionSchema, FieldSchema, counted};
 use serde_json::json;
 
 use super::{Target, is_searched, name};
@@ -18,6 +18,8 @@ use crate::{Answer, RemoteFlags, cell, rows::connect};
 
 /// Longer texts are cut in the table.
 const TEXT_CHARS_MAX: usize = 50;
+/// The field in which `holdfast import` names the document of a passage.
+const PATH: &str = "path";
 
 /// The flags of `holdfast models compare`.
 #[derive(Debug, Args)]
@@ -27,10 +29,13 @@ pub struct CompareFlags {
     /// The texts to search for.
     #[arg(value_name = "QUERY", required_unless_present = "queries")]
     texts: Vec<String>,
-    /// A file with a query on each line. If a tab and the primary key of the right row follow it, the command
-    /// counts how often each model finds that row.
+    /// A file with a query on each line. If a tab and the right answer follow it, the command counts how often
+    /// each model finds that. An answer is the primary key of a row, or the path of an imported document.
     #[arg(long, value_name = "FILE")]
     queries: Option<PathBuf>,
+    /// The field whose values the answers in --queries are, if they are neither keys nor paths.
+    #[arg(long, value_name = "FIELD", requires = "queries")]
+    answers_in: Option<String>,
     /// The namespace, if the collection has namespaces.
     #[arg(long, value_name = "NAME")]
     namespace: Option<String>,
@@ -44,15 +49,15 @@ pub struct CompareFlags {
 
 struct Query {
     text: String,
-    /// The primary key of the row that should be found.
-    right_key: Option<String>,
+    /// What a row that should be found has in the field of the answers.
+    answer: Option<String>,
 }
 
 impl CompareFlags {
     fn read_queries(&self) -> anyhow::Result<Vec<Query>> {
-        let query = |text: &str, key: Option<&str>| Query {
+        let query = |text: &str, answer: Option<&str>| Query {
             text: text.to_owned(),
-            right_key: key.map(str::to_owned),
+            answer: answer.map(str::to_owned),
         };
         let mut queries = Vec::from_iter(self.texts.iter().map(|text| query(text, None)));
         if let Some(path) = &self.queries {
@@ -60,12 +65,67 @@ impl CompareFlags {
                 std::fs::read_to_string(path).with_context(|| path.display().to_string())?;
             let lines = lines.lines().filter(|line| !line.trim().is_empty());
             queries.extend(lines.map(|line| match line.split_once('\t') {
-                Some((text, key)) => query(text, Some(key.trim())),
+                Some((text, answer)) => {
+                    query(text, Some(answer.trim()).filter(|it| !it.is_empty()))
+                }
                 None => query(line, None),
             }));
         }
         ensure!(!queries.is_empty(), "--queries: the file has no query");
         Ok(queries)
+    }
+
+    /// The field of which the answers are values.
+    fn field_of_answers<'s>(
+        &self,
+        schema: &'s CollectionSchema,
+        queries: &[Query],
+    ) -> anyhow::Result<&'s FieldSchema> {
+        if let Some(name) = &self.answers_in {
+            let field = schema.field(name);
+            let field = field.filter(|it| it.data_type.is_text() || it.data_type.is_integer());
+            return field.with_context(|| {
+                format!("--answers-in: the collection has no field {name:?} with texts or integers")
+            });
+        }
+        let key = schema.primary();
+        let mut answers = queries.iter().filter_map(|it| it.answer.as_deref());
+        let are_keys = answers.all(|answer| literal(key, answer).is_some());
+        let path = schema.field(PATH).filter(|it| it.data_type.is_text());
+        Ok(path.filter(|_| !are_keys).unwrap_or(key))
+    }
+
+    /// Takes the answers that no row has away from their queries, and returns them. No model could find them.
+    async fn take_unknown_answers(
+        &self,
+        at: Collection<'_>,
+        field: &FieldSchema,
+        queries: &mut [Query],
+    ) -> anyhow::Result<Vec<String>> {
+        let mut unknown = Vec::new();
+        for query in queries {
+            let Some(answer) = &query.answer else {
+                continue;
+            };
+            if let Some(literal) = literal(field, answer) {
+                let filter = format!("{} == {literal}", field.name);
+                let selection = Selection::of(self.namespace.clone(), filter);
+                if rows::count(at, &selection).await? > 0 {
+                    continue;
+                }
+            }
+            unknown.extend(query.answer.take());
+        }
+        Ok(unknown)
+    }
+}
+
+/// An answer as a filter spells it, if it can be a value of the field.
+fn literal(field: &FieldSchema, answer: &str) -> Option<String> {
+    if field.data_type.is_text() {
+        Some(json!(answer).to_string())
+    } else {
+        answer.parse::<i64>().ok().map(|it| it.to_string())
     }
 }
 
@@ -102,7 +162,7 @@ pub(super) async fn run(
     client: &Client,
     flags: &CompareFlags,
 ) -> anyhow::Result<String> {
-    let queries = flags.read_queries()?;
+    let mut queries = flags.read_queries()?;
     let models = compared(
         remote,
         &flags.target,
@@ -113,6 +173,12 @@ pub(super) async fn run(
         server: &server,
         name: collection,
     };
+    let all = Selection::of(flags.namespace.clone(), String::new());
+    let schema = rows::schema(at, &all).await?;
+    let answers_in = flags.field_of_answers(&schema, &queries)?;
+    let unknown = flags
+        .take_unknown_answers(at, answers_in, &mut queries)
+        .await?;
     let mut text = String::new();
     let mut results = Vec::new();
     let mut found = vec![0; models.len()];
@@ -126,14 +192,12 @@ pub(super) async fn run(
             let selection = Selection {
                 namespace: flags.namespace.clone(),
                 filter: flags.filter.clone().unwrap_or_default(),
-                fields: vec![model.text_field.clone()],
+                fields: vec![model.text_field.clone(), answers_in.name.clone()],
                 limit: flags.limit,
             };
             let hits = rows::search_by_text(at, &query.text, &field, &selection).await?;
-            *found += u64::from(
-                hits.iter()
-                    .any(|hit| Some(cell(&hit.id)) == query.right_key),
-            );
+            let mut answers = hits.iter().filter_map(|it| it.entity.get(&answers_in.name));
+            *found += u64::from(answers.any(|it| Some(cell(it)) == query.answer));
             lists.push(hits);
         }
         writeln!(text, "{}", query.text)?;
@@ -141,7 +205,7 @@ pub(super) async fn run(
         text.push('\n');
         results.push(json!({"query": query.text, "hits": lists}));
     }
-    let judged = queries.iter().filter(|it| it.right_key.is_some()).count();
+    let judged = queries.iter().filter(|it| it.answer.is_some()).count();
     let mut summary = Vec::new();
     for (model, found) in models.iter().zip(found) {
         let (name, role, limit) = (name(model), &model.role, flags.limit);
@@ -153,7 +217,15 @@ pub(super) async fn run(
         }
         summary.push(json!({"model": name, "role": role, "found": found, "judged": judged}));
     }
-    let json = json!({"models": summary, "queries": results});
+    if let Some(example) = unknown.first() {
+        writeln!(
+            text,
+            "Not counted: {} that no row has as its {}, such as {example:?}. --answers-in names another field.",
+            counted(unknown.len() as u64, "answer"),
+            answers_in.name
+        )?;
+    }
+    let json = json!({"models": summary, "queries": results, "unknown_answers": unknown});
     Ok(Answer { json, text }.shown(remote.json))
 }
 

@@ -2,6 +2,7 @@
 
 import { h } from "../lib/dom.js";
 import { paged } from "../lib/widgets.js";
+import { arePassages, nextPassage } from "./documents.js";
 import { keyOf } from "./fields.js";
 import { excerpt } from "./passages.js";
 import { rowColumns, similarColumn } from "./rows.js";
@@ -53,7 +54,7 @@ export function hitList(target, about, { hits, metric, marks }, hidden) {
       "dl",
       {},
       others
-        .filter(([name]) => Object.hasOwn(hit, name))
+        .filter(([name]) => Object.hasOwn(hit, name) && hit[name] !== null)
         .map(([name, cell]) => h("div", {}, h("dt", {}, name), h("dd", {}, cell(hit)))),
     );
   const card = (/** @type {Row} */ hit) =>
@@ -66,6 +67,7 @@ export function hitList(target, about, { hits, metric, marks }, hidden) {
         { class: "found" },
         passages.map((name) => passage(hit, name)),
         fields(hit),
+        arePassages(about) && nextPassage(target, hit),
       ),
     );
   return paged(hits, (shown) => h("ul", { class: "hits" }, shown.map(card)));

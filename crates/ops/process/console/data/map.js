@@ -5,6 +5,7 @@ import { fill, h } from "../lib/dom.js";
 import { count, number, short } from "../lib/format.js";
 import { load } from "../lib/loading.js";
 import { card, empty, labelled, muted, select, submit, toolbar } from "../lib/widgets.js";
+import { arePassages } from "./documents.js";
 import { byRows, countRows, keyOf, readableVectors, scalarOutputs } from "./fields.js";
 import { nearestOf, neighbourLayout, normalized, principalComponents } from "./projection.js";
 import { showRow } from "./row.js";
@@ -124,16 +125,21 @@ function map(target, about, field, layout, sample) {
     neighbours: nearestOf(vectors),
     open: (at) => showRow(target, about, rows[at][keyOf(about).name]),
   });
-  // At first, the field with the fewest different values, if it has several.
+  // At first, the field with the fewest different values, if it has several and most rows have one.
   const variety = (/** @type {string} */ name) => new Set(rows.map((row) => textOf(row[name]))).size;
-  const [simplest] = names.filter((name) => variety(name) > 1).sort((a, b) => variety(a) - variety(b));
+  const isFilled = (/** @type {string} */ name) =>
+    rows.filter((row) => (row[name] ?? "") !== "").length > rows.length / 2;
+  const telling = names.filter((name) => variety(name) > 1 && isFilled(name));
+  const [simplest] = telling.sort((a, b) => variety(a) - variety(b));
+  // The position of a passage says less than its document.
+  const first = arePassages(about) && telling.includes("path") ? "path" : simplest;
   const legend = h("ul", { class: "legend" });
   const recolour = () => {
     const chosen = colouring(rows, colourBy.value, fieldOf(colourBy.value));
     plot.setColours(chosen.colours);
     fill(legend, chosen.legend);
   };
-  const colourBy = select(names, simplest, { onchange: recolour });
+  const colourBy = select(names, first, { onchange: recolour });
   recolour();
   const reach = sample.total > REACH ? `, from the first ${number(REACH)} by key` : "";
   const note = h(

@@ -23,8 +23,8 @@ const LEAD_CHARS = 80;
 /** @typedef {Map<string, Map<string, string>>} Marks Marked texts, by their field and then by the row's key. */
 
 /**
- * Finds the words of the query in the hits. Only the server knows which words its analyzer matches, and a hybrid
- * search takes no highlighter, so each text with keyword search is searched again among the hits.
+ * Finds the words of the query in the hits. Only the server knows which words its analyzer matches, and the hits may
+ * be those of a search by meaning, so each text with keyword search is searched again among them.
  * @param {Target} target
  * @param {Description} about
  * @param {Row[]} hits

@@ -26,8 +26,6 @@ import { filterInput, textOf } from "./rows.js";
 const EXPLAIN = "$explain";
 /** Stands for all fields that take a text. */
 const HYBRID = "All (hybrid)";
-/** With fewer hits of each field, the limit would change which row is best. */
-const FUSED_HITS_MIN = 100;
 /** On a narrower screen, the options would push the hits out of sight. style.css has the same width. */
 const WIDE_SCREEN = "(width >= 820px)";
 
@@ -45,6 +43,9 @@ function wanted(by, text) {
     throw new Error('Write the vector as [0.1, 0.2, …], or a sparse one as {"7": 0.5}.');
   }
 }
+
+/** @param {Field} field */
+const isDefault = (field) => field.params?.some((it) => it.key === "default_anns_field");
 
 /** @param {Json} explanation */
 function explained(explanation) {
@@ -122,30 +123,19 @@ export function searchTab(target, about, query) {
     const isHybrid = field.value === HYBRID;
     const metric = isHybrid ? "RRF" : metricOfField();
     const words = by.value === "Text" && text.value;
-    const asked = { ...wanted(by.value, text.value), filter: filter.value };
-    const shared = {
+    // Without a name, the server would search only the default field of a collection that has one.
+    const everyField = about.fields.some(isDefault) ? "*" : undefined;
+    const began = performance.now();
+    const hits = await rest("entities/search", {
       ...target,
+      ...wanted(by.value, text.value),
+      annsField: isHybrid ? everyField : field.value,
+      filter: filter.value,
       limit: limit.valueAsNumber,
       outputFields: scalarOutputs(about),
       consistencyLevel: "Strong",
-    };
-    const began = performance.now();
-    const hits = isHybrid
-      ? await rest("entities/hybrid_search", {
-          ...shared,
-          search: computed.map((it) => ({
-            ...asked,
-            annsField: it.name,
-            limit: Math.max(shared.limit, FUSED_HITS_MIN),
-          })),
-          rerank: { strategy: "rrf", params: { k: 60 } },
-        })
-      : await rest("entities/search", {
-          ...shared,
-          ...asked,
-          annsField: field.value,
-          searchParams: { params: explain.checked ? { explain: true } : {} },
-        });
+      searchParams: { params: explain.checked && !isHybrid ? { explain: true } : {} },
+    });
     const took = performance.now() - began;
     return {
       hits,

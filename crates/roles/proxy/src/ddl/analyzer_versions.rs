@@ -1,17 +1,18 @@
 //! Gives the analyzers of new fields the newest version, and their files.
 
 use holdfast_node_api::coordinator::{AlterParams, CollectionName, Pair};
-use holdfast_text::{Version, files, version};
+use holdfast_text::{QUERY_STOP_WORDS, QueryStopWords, Version, files, version};
 use holdfast_types::{
     CollectionSchema, Failure, FieldSchema,
     schema::{ANALYZER_PARAMS, ENABLE_ANALYZER},
 };
 
 use super::file_resource;
-use crate::Proxy;
+use crate::{Proxy, read::terms};
 
 /// Returns a new field in its stored form, with its analyzer's version and files filled in.
 pub(super) async fn assign(proxy: &Proxy, mut field: FieldSchema) -> Result<FieldSchema, Failure> {
+    terms::stop_words_of(&field)?;
     let files = file_resource::contents(proxy, files::named_by(&field)).await;
     let files = files.map_err(|e| e.within(format_args!("field {}", field.name)))?;
     version::assign_with_files(&mut field, &files);
@@ -52,6 +53,9 @@ pub(super) async fn stored_change(
     mut change: AlterParams,
 ) -> Result<AlterParams, Failure> {
     const KEYS: [&str; 2] = [ENABLE_ANALYZER, ANALYZER_PARAMS];
+    for pair in change.set.iter().filter(|it| it.key == QUERY_STOP_WORDS) {
+        QueryStopWords::named(&pair.value).map_err(|e| Failure::invalid(e.to_string()))?;
+    }
     let is_named = |key: &str| {
         change.set.iter().any(|pair| pair.key == key) || change.remove.iter().any(|k| k == key)
     };

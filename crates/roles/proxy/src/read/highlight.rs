@@ -13,7 +13,7 @@ use holdfast_proto::{
 use holdfast_runtime::{MemoryKind, Reservation};
 use holdfast_segment::{CancelOnDrop, RowRef, SegmentError, analyzers, cancellable};
 use holdfast_text::{
-    Analyzer, FieldAnalyzer,
+    Analyzer, FieldAnalyzer, QueryStopWords,
     highlight::{HighlightStyle, HighlightTerms},
 };
 use holdfast_types::{Failure, FieldId, limits::MAX_VARCHAR_LENGTH};
@@ -24,6 +24,7 @@ use crate::{
     read::{
         cells::{self, FieldReader},
         plan::unsupported,
+        terms,
         view::View,
     },
     reply,
@@ -56,6 +57,8 @@ struct Highlighted {
     texts: Vec<String>,
     /// For each query, the text to look for in its hits.
     query_texts: Vec<String>,
+    /// The words of `query_texts` that the search has left out.
+    stop_words: QueryStopWords,
 }
 
 /// A member of `highlight_query`.
@@ -67,12 +70,12 @@ struct Query {
 }
 
 impl Highlighter {
-    /// Reads the highlighter of a request. For a search by text, `search` has the field whose texts
-    /// are searched, and the text of each query.
-    pub(crate) fn of(
+    /// Reads the highlighter of a request. For a search by text, `searched` has each field whose
+    /// texts are searched, with the text of each query.
+    pub(crate) fn of<'t>(
         request: &common::Highlighter,
         meta: &CollectionMeta,
-        search: Option<(FieldId, &[String])>,
+        searched: impl IntoIterator<Item = (FieldId, &'t [String])>,
     ) -> Result<Self, Failure> {
         if request.r#type() != HighlightType::Lexical {
             return Err(unsupported("highlighter: highlighting by a model server"));
@@ -105,11 +108,14 @@ impl Highlighter {
             highlighted.texts.push(query.text);
         }
         if params.boolean("highlight_search_text")?.unwrap_or(false) {
-            let (field, texts) = search.ok_or_else(|| {
+            let mut searched = searched.into_iter().peekable();
+            if searched.peek().is_none() {
                 let problem = "Search highlight only support with metric type \"BM25\": this search is by vectors, and has no text";
-                params.invalid("highlight_search_text", problem)
-            })?;
-            field_of(&mut fields, field, meta)?.query_texts = texts.to_vec();
+                return Err(params.invalid("highlight_search_text", problem));
+            }
+            for (field, texts) in searched {
+                field_of(&mut fields, field, meta)?.query_texts = texts.to_vec();
+            }
         }
         Ok(Self {
             fields: fields.into_iter().map(Arc::new).collect(),
@@ -198,6 +204,7 @@ fn field_of<'f>(
         analyzer_field,
         texts: Vec::new(),
         query_texts: Vec::new(),
+        stop_words: terms::stop_words_of(field)?,
     });
     let last = fields.len() - 1;
     Ok(&mut fields[last])
@@ -288,8 +295,11 @@ impl Highlighted {
     /// The terms to mark in the hits of a query.
     fn terms(&self, analyzer: &Analyzer, query: usize) -> HighlightTerms {
         let mut terms = HighlightTerms::default();
-        for text in self.texts.iter().chain(self.query_texts.get(query)) {
+        for text in &self.texts {
             terms.add(analyzer, text);
+        }
+        if let Some(text) = self.query_texts.get(query) {
+            terms.add_searched(analyzer, text, self.stop_words);
         }
         terms
     }

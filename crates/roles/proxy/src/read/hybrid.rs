@@ -20,6 +20,7 @@ use crate::{
     read::{
         groups::{self, Grouping},
         guarantee::{ConsistencyRequest, guarantee},
+        highlight::Highlighter,
         memory::ReadMemory,
         nearest::{HIT_BYTES, REMEDY},
         output::Output,
@@ -87,11 +88,6 @@ async fn hybrid_search_once(
     let (limit, offset) = window::of_result(&meta, limit, offset)?;
     let mut parsed = ReadMemory::new(&proxy.budget);
     let mut searches = parse(proxy, &meta, request.requests, offset as u64, &mut parsed)?;
-    let queries = searches.iter().map(Search::queries).sum();
-    proxy
-        .admission
-        .limiter
-        .admit_read(&meta, Limit::Search, queries)?;
     if params.boolean("ignore_growing")? == Some(true) {
         for search in &mut searches {
             search.plan.ignore_growing = true;
@@ -131,11 +127,6 @@ async fn hybrid_search_once(
         travel_timestamp,
         is_iterator: false,
     };
-    let mut memory = Vec::new();
-    for search in &mut searches {
-        memory.extend(search.embed_texts(proxy, &meta).await?);
-    }
-    let guarantee = guarantee(proxy, &meta, requested)?;
     let hybrid = Hybrid {
         searches,
         rerank,
@@ -144,9 +135,10 @@ async fn hybrid_search_once(
         limit,
         digits,
         output,
+        highlighter: None,
+        ranks_across_groups: false,
     };
-    let results = with_view!(proxy, &meta, scope, guarantee, |view| hybrid
-        .run(proxy, view))?;
+    let results = hybrid.answer(proxy, &meta, scope, requested).await?;
     Ok(results.into_reply(request.collection_name, 0))
 }
 
@@ -168,20 +160,43 @@ fn namespace_of(
 }
 
 /// A parsed hybrid search.
-struct Hybrid {
-    searches: Vec<Search>,
-    rerank: Rerank,
+pub(super) struct Hybrid {
+    pub(super) searches: Vec<Search>,
+    pub(super) rerank: Rerank,
     /// The grouping, if any. With it, the offsets and limits of the hybrid search and its
     /// sub-searches count groups.
-    grouping: Option<Grouping>,
-    offset: usize,
-    limit: usize,
+    pub(super) grouping: Option<Grouping>,
+    /// Whether a hit's rank in its search goes by its score alone. Otherwise it follows the best hit of its
+    /// group, as in Milvus.
+    pub(super) ranks_across_groups: bool,
+    pub(super) offset: usize,
+    pub(super) limit: usize,
     /// Decimal places that scores are rounded to.
-    digits: Option<u32>,
-    output: Output,
+    pub(super) digits: Option<u32>,
+    pub(super) output: Output,
+    pub(super) highlighter: Option<Highlighter>,
 }
 
 impl Hybrid {
+    /// Admits the searches, embeds their texts, and ranks their hits.
+    pub(super) async fn answer(
+        mut self,
+        proxy: &Proxy,
+        meta: &Arc<CollectionMeta>,
+        scope: Scope,
+        requested: ConsistencyRequest,
+    ) -> Result<Results, Failure> {
+        let queries = self.searches.iter().map(Search::queries).sum();
+        let limiter = &proxy.admission.limiter;
+        limiter.admit_read(meta, Limit::Search, queries)?;
+        let mut memory = Vec::new();
+        for search in &mut self.searches {
+            memory.extend(search.embed_texts(proxy, meta).await?);
+        }
+        let guarantee = guarantee(proxy, meta, requested)?;
+        with_view!(proxy, meta, scope, guarantee, |view| self.run(proxy, view))
+    }
+
     async fn run(&self, proxy: &Proxy, view: &View) -> Result<Results, Failure> {
         let mut recalls = Vec::new();
         let mut found = Vec::with_capacity(self.searches.len());
@@ -209,6 +224,10 @@ impl Hybrid {
                 let rows = move || lists.into_iter().map(|list| collapse.rows(list)).collect();
                 lists = proxy.pool.run(rows).await?;
             }
+            if self.ranks_across_groups {
+                let sorted = move || lists.into_iter().map(nearest_first).collect();
+                lists = proxy.pool.run(sorted).await?;
+            }
             found.push(lists);
         }
         let queries = by_query(found, &self.searches);
@@ -230,8 +249,14 @@ impl Hybrid {
         if let Some(grouping) = &self.grouping {
             results.add_groups(grouping, view, &found, &self.output)?;
         }
+        search::highlight(proxy, view, self.highlighter.as_ref(), &found, &mut results).await?;
         Ok(results.with_recalls(recalls))
     }
+}
+
+fn nearest_first(mut hits: Vec<Hit>) -> Vec<Hit> {
+    hits.sort_by(|a, b| a.distance.total_cmp(&b.distance));
+    hits
 }
 
 /// Parses the single searches. `ranked_offset` is the offset of the ranked result.
@@ -302,7 +327,7 @@ fn has_inner_offset(request: &milvus::SearchRequest) -> bool {
 }
 
 /// The function that ranks the hits of all searches.
-fn reranker(
+pub(super) fn reranker(
     functions: &schema::FunctionScore,
     meta: &CollectionMeta,
     searches: usize,

@@ -26,6 +26,7 @@ use holdfast_types::{
 use crate::{
     Proxy, past,
     read::{
+        all_fields,
         boost::Boosts,
         buckets,
         explain::ExplainedEffort,
@@ -133,7 +134,7 @@ pub(crate) async fn search(
 async fn search_once(
     proxy: &Proxy,
     caller: &Caller,
-    request: milvus::SearchRequest,
+    mut request: milvus::SearchRequest,
     meta: Arc<CollectionMeta>,
     travel_timestamp: u64,
 ) -> Result<Reply<milvus::SearchResults>, Failure> {
@@ -150,6 +151,16 @@ async fn search_once(
         is_iterator: false,
     };
     let mut memory = ReadMemory::new(&proxy.budget);
+    match all_fields::chosen(&meta.schema, &request)?.as_deref() {
+        None | Some([]) => {}
+        Some([only]) => all_fields::name_field(&mut request.search_params, only),
+        Some(fields) => {
+            let hybrid = all_fields::parse(proxy, &meta, request, fields, output, &mut memory)?;
+            let scope = Scope::of(&meta, namespace, partitions, travel_timestamp)?;
+            let results = Box::pin(hybrid.answer(proxy, &meta, scope, requested)).await?;
+            return Ok(results.into_reply(collection_name, 0));
+        }
+    }
     let mut search = parse(&proxy.plans, &meta, request, &mut memory)?;
     proxy
         .admission
@@ -394,7 +405,14 @@ async fn run(
         if let Some(grouping) = &search.plan.grouping {
             results.add_groups(grouping, view, &found, output)?;
         }
-        highlight(proxy, view, search, &found, &mut results).await?;
+        highlight(
+            proxy,
+            view,
+            search.highlighter.as_ref(),
+            &found,
+            &mut results,
+        )
+        .await?;
         return Ok((results.with_recalls(recalls), view.ts));
     }
     let mut found: HitLists = match search.plan.iterator {
@@ -411,20 +429,27 @@ async fn run(
     let shown = search.highlighter.is_some().then(|| found.clone());
     let mut results = answer(proxy, view, found, output, &search.plan).await?;
     if let Some(found) = shown {
-        highlight(proxy, view, search, &found, &mut results).await?;
+        highlight(
+            proxy,
+            view,
+            search.highlighter.as_ref(),
+            &found,
+            &mut results,
+        )
+        .await?;
     }
     Ok((results.with_recalls(recalls), view.ts))
 }
 
 /// Adds the highlighted texts of the hits to an answer, if the search asks for them.
-async fn highlight(
+pub(super) async fn highlight(
     proxy: &Proxy,
     view: &View,
-    search: &Search,
+    highlighter: Option<&Highlighter>,
     found: &HitLists,
     results: &mut Results,
 ) -> Result<(), Failure> {
-    if let Some(highlighter) = &search.highlighter {
+    if let Some(highlighter) = highlighter {
         let (highlights, memory) = Box::pin(highlighter.run(proxy, view, found)).await?;
         results.add_highlights(highlights, memory);
     }

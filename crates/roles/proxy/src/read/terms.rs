@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use holdfast_index::{QueryVector, SparseScoring};
 use holdfast_meta::CollectionMeta;
 use holdfast_segment::{CancelOnDrop, SearchSpec, TermSpec, TermStatistics, cancellable};
-use holdfast_text::{FieldAnalyzer, term_frequencies};
+use holdfast_text::{FieldAnalyzer, QueryStopWords, terms::query_frequencies};
 use holdfast_types::{Failure, FieldSchema, TtlCutoff};
 
 use crate::{Proxy, read::view::View};
@@ -39,6 +39,7 @@ pub(crate) async fn analyze(
     let input = input.and_then(|f| meta.schema.field_by_id(f.input));
     let input = input
         .ok_or_else(|| Failure::internal(format!("field {}: no function fills it", field.name)))?;
+    let stop_words = stop_words_of(input)?;
     let input = input.clone();
     let name = analyzer.clone();
     let texts = Arc::clone(texts);
@@ -51,10 +52,16 @@ pub(crate) async fn analyze(
             .map_err(|e| Failure::invalid(format!("field {}: {e}", input.name)))?;
         let analyzer = &cancellable(analyzers.for_name(name.as_deref()), &cancel);
         let texts = texts.iter().take_while(|_| !cancel.is_cancelled());
-        let terms = texts.map(|text| QueryVector::Sparse(term_frequencies(analyzer, text)));
+        let terms =
+            texts.map(|text| QueryVector::Sparse(query_frequencies(analyzer, text, stop_words)));
         Ok::<Arc<[QueryVector]>, Failure>(terms.collect())
     };
     proxy.pool.run(terms).await?
+}
+
+/// The words that are left out of the queries of a text field.
+pub(crate) fn stop_words_of(field: &FieldSchema) -> Result<QueryStopWords, Failure> {
+    QueryStopWords::of(field).map_err(|e| Failure::invalid(format!("field {}: {e}", field.name)))
 }
 
 /// Replaces the frequencies of terms in the queries by the terms' weights, and completes the formula.
