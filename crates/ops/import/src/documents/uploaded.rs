@@ -25,6 +25,8 @@ use crate::{
 
 /// Maximum number of passages of an upload. The server compares them with the stored ones in memory.
 const PASSAGES_MAX: usize = 100_000;
+/// The memory that the largest text of a Word file needs.
+const WORD_BYTES_MAX: u64 = 512 << 20;
 
 /// The documents of an upload, and what the server grants for reading them.
 pub struct UploadedDocuments<'a> {
@@ -160,11 +162,14 @@ fn format_of(name: &str) -> anyhow::Result<Format> {
 
 /// The memory that reading a file of this size may use.
 fn memory_bytes(format: Format, file_bytes: u64) -> u64 {
-    let factor = match format {
-        // Most of these files is pictures and fonts, if they are large.
-        Format::Text | Format::Pdf | Format::Word => 16,
+    match format {
+        // A large PDF file is mostly pictures and fonts.
+        Format::Text | Format::Pdf => child::memory_bytes(file_bytes, 16),
         // Their parsers build a tree.
-        Format::Markdown | Format::Mdx | Format::Rst | Format::Html => 128,
-    };
-    child::memory_bytes(file_bytes, factor)
+        Format::Markdown | Format::Mdx | Format::Rst | Format::Html => {
+            child::memory_bytes(file_bytes, 128)
+        }
+        // A small file unpacks to much XML, of which the reader takes only so much.
+        Format::Word => child::memory_bytes(file_bytes, 1_024).min(WORD_BYTES_MAX + file_bytes),
+    }
 }
