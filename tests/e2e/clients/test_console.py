@@ -237,6 +237,22 @@ def test_a_file_becomes_a_collection_and_a_file_again(page, open_server, tmp_pat
     client.close()
 
 
+def test_documents_become_passages(page, open_server, tmp_path):
+    client = books(open_server, "documents")
+    files = {"leave.md": "# Leave\n\n## Holidays\n\nYou have 25 days.", "kitchen.txt": "Cleaned on Fridays."}
+    for name, text in files.items():
+        (tmp_path / name).write_text(text)
+    page.goto(f"{open_server.http}/ui/#/import?db=documents")
+    field(page, "Files").set_input_files([tmp_path / name for name in files])
+    expect(page.get_by_text("2 passages for the new collection leave")).to_be_visible()
+    expect(field(page, "Search text by keywords")).to_be_checked()
+    button(page, "Import").click()
+    expect(rows_shown(page)).to_have_text("2")
+    (hits,) = client.search("leave", ["leave"], output_fields=["path"], consistency_level="Strong")
+    assert [hit["path"] for hit in hits] == ["leave.md"]
+    client.close()
+
+
 def test_downloaded_csv_keeps_text_as_text(page, open_server, tmp_path):
     guarded = [
         "=1+1",
@@ -286,6 +302,28 @@ def test_an_inserted_row_is_found_by_a_hybrid_search_with_its_words_marked(page,
     expect(page.locator("mark")).to_have_text(["cats", "Cats"])
     expect(page.locator(".passage").last).to_contain_text("so on away from Cats at night")
     expect(page.locator(".passage b")).to_have_count(0)
+
+
+def test_a_hit_leads_to_the_next_passage_and_the_map_is_coloured_by_document(page, open_server, tmp_path):
+    books(open_server, "documents").close()
+    rows = [
+        ("a.md", None, 0, "cats sleep"),
+        ("a.md", None, 1, "all day"),
+        ("b.pdf", 7, 0, "dogs"),
+        ("c.md", None, 0, ""),
+    ]
+    names = ("path", "page", "position", "text")
+    lines = [json.dumps(dict(zip(names, row, strict=True), vector=[at, 0.5])) for at, row in enumerate(rows)]
+    (file := tmp_path / "pets.jsonl").write_text("\n".join(lines))
+    Shell(open_server)("import", file, "--collection", "documents.pets", "--text", "text")
+    page.goto(f"{open_server.http}/ui/#/collection?db=documents&name=pets&tab=search&for=cats")
+    expect(page.locator(".hits dt")).to_have_text(["path", "position"])
+    button(page, "Next passage").click()
+    expect(page.locator(".passage")).to_have_text(["cats sleep", "all day"])
+    button(page, "Next passage").click()
+    expect(page.get_by_text("The document ends here.")).to_be_visible()
+    link(page, "Map").click()
+    expect(field(page, "Colour by")).to_have_value("path")
 
 
 def test_an_edit_changes_nothing_else(page, open_server):
