@@ -14,6 +14,7 @@
 //! | [`wire`]      | `proto_field_data`, `placeholder`, `proto_schema`, `proto_template`          |
 //! | [`node`]      | `node_request`, `log_node`                                                   |
 //! | [`import`]    | `import_text`, `import_numpy`, `import_parquet`                              |
+//! | [`documents`] | `document`                                                                   |
 //! | [`schedule`]  | `schedule_text`                                                              |
 //! | [`keyring`]   | `keyring_decode`                                                             |
 //! | [`geometry`]  | `geometry_forms`, `index_rtree`                                              |
@@ -24,6 +25,7 @@
 
 pub mod caught;
 pub mod checksums;
+pub mod documents;
 pub mod edits;
 pub mod filter;
 pub mod geometry;

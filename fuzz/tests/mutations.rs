@@ -260,6 +260,7 @@ targets! {
     text_index: Form::Edits { head: 0 };
     text_analyzer: Form::Text;
     import_text: Form::Text;
+    document: Form::Bytes;
     import_numpy: Form::Bytes;
     import_parquet: Form::Bytes;
     manifest_decode: Form::Edits { head: 0 };

@@ -65,6 +65,15 @@ fn take_title(stated: Option<String>, sections: &mut [Section]) -> String {
     stated.or(heading).unwrap_or_default()
 }
 
+/// Whether a heading is one like "Table of contents", which says nothing without its list.
+fn announces_navigation(heading: &str) -> bool {
+    let heading = heading.to_lowercase();
+    let is_there = |word: &&str| has_phrase(&heading, word);
+    ["contents", "navigation", "topics", "menu"]
+        .iter()
+        .any(is_there)
+}
+
 /// Whether a text has a phrase as whole words.
 fn has_phrase(text: &str, phrase: &str) -> bool {
     text.match_indices(phrase).any(|(start, _)| {
@@ -102,13 +111,12 @@ impl<'d> Writer<'d> {
         };
         let is_deeper = |it: &Heading| it.level > heading.level;
         let is_continued = next.is_some_and(|it| it.heading.as_ref().is_none_or(is_deeper));
-        if section.had_navigation && !is_continued {
-            // A heading with only navigation under it belongs to that.
+        if !is_continued {
             self.unwritten.pop();
-        } else if !is_continued {
-            self.unwritten.pop();
-            self.write_unwritten(section.page);
-            self.write_alone(&heading.text, section.page);
+            if !(section.had_navigation && announces_navigation(&heading.text)) {
+                self.write_unwritten(section.page);
+                self.write_alone(&heading.text, section.page);
+            }
         }
     }
 

@@ -145,8 +145,7 @@ impl<'t> Converter<'t> {
         let replacement = if is_html {
             bare(tag, name)
         } else {
-            let labels = LABELS.iter().filter_map(|it| attribute(tag, it));
-            Vec::from_iter(labels).join(". ")
+            labels(tag).join(". ")
         };
         let ends_line = self.rest.trim_start_matches(' ').starts_with('\n');
         match indentation {
@@ -278,14 +277,23 @@ fn string_literal(script: &str) -> Option<&str> {
         .filter(|it| !it.contains(quote))
 }
 
-/// The value of an attribute that is a plain string.
-fn attribute<'t>(tag: &'t str, name: &str) -> Option<&'t str> {
-    let key = format!("{name}=");
-    let mut places = tag.match_indices(&key);
-    let (start, _) = places.find(|(at, _)| tag[..*at].ends_with(char::is_whitespace))?;
-    let value = &tag[start + key.len()..];
-    let quote = value.chars().next().filter(|c| "\"'".contains(*c))?;
-    Some(value[1..].split_once(quote)?.0)
+/// The strings in a tag that its readers see, also those in the objects that it passes.
+fn labels(tag: &str) -> Vec<&str> {
+    let mut labels = Vec::new();
+    let mut rest = tag;
+    while let Some(start) = rest.find(['"', '\'', '`'])
+        && let Some(bytes) = string_end(&rest.as_bytes()[start..])
+    {
+        let key = rest[..start]
+            .trim_end_matches(['{', ' ', '\t', '\n'])
+            .strip_suffix(['=', ':']);
+        let key = key.and_then(|it| it.rsplit(|c: char| !c.is_alphanumeric()).next());
+        if key.is_some_and(|it| LABELS.contains(&it)) {
+            labels.push(&rest[start + 1..start + bytes - 1]);
+        }
+        rest = &rest[start + bytes..];
+    }
+    labels
 }
 
 /// A tag of HTML without the attributes that only JSX has.

@@ -18,6 +18,6 @@ pub struct Passage {
     pub context: Rc<str>,
     /// The page of a PDF file, from 1.
     pub page: Option<u32>,
-    /// The text, which is never empty. Only in the first reading does a section begin with its heading.
+    /// The text, which is never empty. In the first reading, that of a section begins with its heading.
     pub text: String,
 }

@@ -12,7 +12,8 @@ use zip::{ZipWriter, write::SimpleFileOptions};
 #[global_allocator]
 static ALLOCATOR: PeakAlloc = PeakAlloc;
 
-const MEMORY_BYTES_MAX: usize = 500 << 20;
+/// The parser of Markdown needs the most.
+const MEMORY_BYTES_MAX: usize = 600 << 20;
 /// Far more than a build without optimisation needs, and far less than quadratic time.
 const TIME_MAX: Duration = Duration::from_secs(90);
 
@@ -68,10 +69,10 @@ fn html() {
         None,
     );
     // Each paragraph opens all of these again.
-    let formats = numbered(200, |it| format!("<b id={it}>"));
+    let formats = numbered(100, |it| format!("<b id={it}>"));
     check(
         Format::Html,
-        format!("<p>{formats}{}", "<p>a".repeat(10_000)),
+        format!("<p>{formats}{}", "<p>a".repeat(20_000)),
         too_many,
     );
     let title = "a ".repeat(100_000);

@@ -14,6 +14,10 @@ use super::{
 const BAR_LETTERS_MAX: u32 = 400;
 /// A list that has no mark needs this many links to count as navigation. Fewer are rather references.
 const LIST_LINKS_MIN: u32 = 10;
+/// A text with this many letters outside of links is a sentence. Navigation has none.
+const SENTENCE_LETTERS_MIN: u32 = 50;
+/// A sidebar or a header has at most this many letters besides its menu, such as a date or a motto.
+const SIDEBAR_LETTERS_MAX: u32 = 100;
 /// A button with more letters is content, such as a question that unfolds.
 const BUTTON_LETTERS_MAX: u32 = 20;
 
@@ -26,9 +30,11 @@ pub(super) struct Content {
     /// The letters that are neither in a link nor in a subheading.
     prose_letters: u32,
     links: u32,
-    /// Whether it has a part that is named like navigation, and has only links.
+    /// Whether it has a part that is declared to be navigation, or is named so and has only links.
     has_menu: bool,
     has_pager_link: bool,
+    has_sentence: bool,
+    has_title: bool,
     /// Whether it has more than the signs by which pages offer a link to a heading.
     pub(super) has_text: bool,
     pub(super) has_main: bool,
@@ -98,16 +104,22 @@ pub(super) fn seems_navigation(element: &Element, place: Place) -> bool {
         _ => false,
     };
     let is_pager = content.has_pager_link && matches!(element.name(), "div" | "p" | "table" | "ul");
+    let is_sidebar = content.has_menu
+        && content.prose_letters <= SIDEBAR_LETTERS_MAX
+        && !content.has_title
+        && !place.is_in_content;
     match element.mark {
         _ if content.has_main || content.has_code => false,
         Mark::Bar if !place.is_in_content && (is_short || element.name() == "footer") => true,
+        _ if content.has_sentence => false,
+        Mark::Suspect if is_sidebar => true,
         // The heading of an article is often a link in a header.
         Mark::Suspect if content.has_heading && content.links < 3 => false,
         Mark::Bar | Mark::Suspect => is_linked(50),
-        // A sidebar: a menu, and besides it only links under headings.
-        _ if content.has_menu && content.prose_letters == 0 && element.name() == "div" => true,
+        // A sidebar without a name has only links besides its menu.
+        _ if is_sidebar && content.prose_letters == 0 && element.name() == "div" => true,
         _ if is_pager && is_short => is_linked(50),
-        _ => is_list && content.links >= LIST_LINKS_MIN && is_linked(90),
+        _ => is_list && content.links >= LIST_LINKS_MIN && is_linked(100),
     }
 }
 
@@ -123,6 +135,7 @@ impl Content {
         Self {
             letters,
             prose_letters: letters,
+            has_sentence: letters >= SENTENCE_LETTERS_MIN,
             has_text: !text.chars().all(is_sign),
             ..Self::default()
         }
@@ -133,7 +146,12 @@ impl Content {
         match element.mark {
             Mark::Hidden => return Self::default(),
             // An element that was never closed has the rest of the page in it.
-            Mark::Navigation if !self.has_main => return Self::default(),
+            Mark::Navigation if !self.has_main => {
+                return Self {
+                    has_menu: true,
+                    ..Self::default()
+                };
+            }
             Mark::Main => self.has_main |= self.letters > 0,
             Mark::Link | Mark::PagerLink => {
                 self.links += 1;
@@ -153,9 +171,11 @@ impl Content {
         );
         if is_link || element.heading_level().is_some_and(|it| it > 1) {
             self.prose_letters = 0;
+            self.has_sentence = false;
         }
         self.has_menu |= element.mark == Mark::Suspect && self.links > 0 && self.prose_letters == 0;
         self.has_heading |= element.heading_level().is_some();
+        self.has_title |= element.name() == "h1";
         self.has_table |= element.name() == "table";
         self.has_code |= element.name() == "pre";
         self.has_header_cell |= element.name() == "th";
@@ -169,6 +189,8 @@ impl Content {
         self.links += other.links;
         self.has_menu |= other.has_menu;
         self.has_pager_link |= other.has_pager_link;
+        self.has_sentence |= other.has_sentence;
+        self.has_title |= other.has_title;
         self.has_text |= other.has_text;
         self.has_main |= other.has_main;
         self.has_heading |= other.has_heading;

@@ -115,7 +115,11 @@ impl Mark {
                 "div" | "section" | "table" | "ul" | "ol" | "dl" | "p" | "form" | "details"
                 | "address",
                 _,
-            ) => Self::of_names(classes().chain(get("id"))),
+            ) => {
+                // A longer id is made from the heading of a section.
+                let id = get("id").filter(|it| it.split(['-', '_']).count() <= 2);
+                Self::of_names(classes().chain(id))
+            }
             _ => Self::None,
         }
     }

@@ -47,6 +47,7 @@ fn navigation_is_left_out() {
     for navigation in [
         "<div role=navigation><h3>Previous topic</h3>Files</div>",
         "<footer>Copyright</footer>",
+        "<div id=sidebar><nav>Menu</nav><h3>Last update</h3>Today</div>",
         "<div id=footer>Last updated today</div>",
         "<div class=navheader><table><tr><th>Chapter 2<td><a href=a.html><img></a></table></div>",
         "<p>Next: <a rel=next href=b.html>Installing</a></p>",
@@ -70,6 +71,14 @@ fn content_that_resembles_navigation_stays() {
         "<div id=navigation><h2>Navigation</h2>Steer by the <a href=s.html>stars</a>.</div>",
         &["[Navigation] Steer by the stars."],
     );
+    let intro = "This index has another order than the reference, and shows what is inherited.";
+    check(
+        format!(
+            "<div id=index>{intro}<ul>{}</ul></div>",
+            links(30, "a.html")
+        ),
+        &[intro],
+    );
     check("<div class=sidebar>A remark</div>", &["A remark"]);
     check(
         "<blockquote>Words<footer>Ada</footer></blockquote>",
@@ -88,7 +97,11 @@ fn content_that_resembles_navigation_stays() {
 }
 
 #[test]
-fn a_heading_with_only_navigation_under_it_goes_too() {
+fn a_heading_that_only_announces_navigation_goes_too() {
+    check(
+        "<h1>Book</h1><h2>Ships</h2><nav>One</nav>",
+        &["[Book > Ships] Ships"],
+    );
     check(
         "<h1>Book</h1>Text<h2>Contents</h2><nav>One</nav>",
         &["[Book] Text"],

@@ -27,6 +27,10 @@ fn components_give_their_labels_and_their_content() {
         "<Card\n  title='Fast'\n  icon={<Icon a=\"b\" />}\n/>\nText",
         &["Fast\n\nText"],
     );
+    check(
+        "<List items={[{ href: 'a', title: 'One' }, { title: 'Two' }]} />",
+        &["One. Two"],
+    );
     check("<Note>Mind the **gap**</Note>", &["Mind the gap"]);
     check("one<Icon/>two 2<sup>8</sup>", &["one two 2^8"]);
 }
