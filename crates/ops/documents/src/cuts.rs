@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     outline::{Block, BlockKind, Section},
-    tokens::{self, exceeds_tokens, next_word},
+    tokens::{self, TOKEN_BYTES_MAX, exceeds_tokens, next_word},
 };
 
 /// How many bytes before a break decide between equal breaks.
@@ -178,7 +178,11 @@ impl<'s> Cutter<'s> {
     /// Removes the ends in a block that fits a passage, and between a header and a row that fits with it.
     fn remove_protected(&self, ends: &mut Vec<End>) {
         let last = ends.last().map_or(0, |it| it.position);
-        let fits = |it: &Range<usize>| !exceeds_tokens(&self.text[it.clone()], self.tokens_max);
+        // The first test spares reading the same long run of white space for every passage.
+        let fits = |it: &Range<usize>| {
+            it.len() <= TOKEN_BYTES_MAX * self.tokens_max
+                && !exceeds_tokens(&self.text[it.clone()], self.tokens_max)
+        };
         let mut protected = Vec::new();
         for block in self
             .blocks

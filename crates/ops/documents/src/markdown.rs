@@ -1,5 +1,7 @@
 //! Reads Markdown and MDX. They may have HTML anywhere, so they are rendered, and read as that.
 
+use std::borrow::Cow;
+
 use anyhow::ensure;
 use pulldown_cmark::{CodeBlockKind, CowStr, Event, Options, Parser, Tag, TagEnd, html::push_html};
 
@@ -12,6 +14,8 @@ const OPTIONS: Options = Options::ENABLE_TABLES
     .union(Options::ENABLE_GFM);
 /// Maximum size of the rendered HTML.
 const HTML_BYTES_MAX: usize = 64 << 20;
+/// Maximum number of cells in all tables.
+const CELLS_MAX: usize = 500_000;
 /// What is indented more often than this in MDX is taken for code.
 const INDENTATIONS_MAX: usize = 8;
 /// The elements that Markdown files use. Any other tag is rather a placeholder, as in `List<String>`.
@@ -35,11 +39,16 @@ pub(crate) enum Dialect {
 pub(crate) fn read(text: &str, dialect: Dialect, outline: &mut Outline) -> anyhow::Result<()> {
     let (title, text) = front_matter::split(text);
     outline.set_title(&title.unwrap_or_default());
+    let (text, indentations) = match dialect {
+        Dialect::GitHub => (Cow::Borrowed(text), 0),
+        Dialect::Mdx => (Cow::Owned(mdx::to_markdown(text)), INDENTATIONS_MAX),
+    };
+    ensure!(
+        cells(&text) <= CELLS_MAX,
+        "its tables have more than {CELLS_MAX} cells: divide it"
+    );
     let mut rendered = String::new();
-    match dialect {
-        Dialect::GitHub => render(text, 0, &mut rendered),
-        Dialect::Mdx => render(&mdx::to_markdown(text), INDENTATIONS_MAX, &mut rendered),
-    }
+    render(&text, indentations, &mut rendered);
     ensure!(
         rendered.len() <= HTML_BYTES_MAX,
         "it has more than {} MiB as HTML: divide it",
@@ -51,6 +60,22 @@ pub(crate) fn read(text: &str, dialect: Dialect, outline: &mut Outline) -> anyho
 /// Whether a tag of this name is HTML that Markdown files use.
 pub(crate) fn is_element(name: &str) -> bool {
     is_listed(name, ELEMENTS)
+}
+
+/// At least as many cells as the tables of a text have. The parser fills each short row with empty ones,
+/// so a small file can have billions.
+fn cells(text: &str) -> usize {
+    let mut columns = 0;
+    let mut cells = 0;
+    for line in text.lines() {
+        if line.trim_matches([' ', '\t']).is_empty() {
+            columns = 0;
+        } else if line.contains('-') && line.chars().all(|c| "|-:> \t".contains(c)) {
+            columns = columns.max(line.split('|').filter(|it| it.contains('-')).count());
+        }
+        cells += columns;
+    }
+    cells
 }
 
 /// Appends the HTML of a text. Up to `indentations` levels of indented code are read as Markdown.

@@ -11,6 +11,8 @@ const LETTERS_PER_TOKEN: usize = 5;
 const DIGITS_PER_TOKEN: usize = 2;
 /// White space is no token. Counting long runs of it bounds the bytes of a passage.
 const SPACES_PER_TOKEN: usize = 8;
+/// No text has more bytes than this for each of its tokens.
+pub(crate) const TOKEN_BYTES_MAX: usize = SPACES_PER_TOKEN + LETTERS_PER_TOKEN;
 /// A longer run of letters or digits is no word, and may be cut.
 const WORD_BYTES_MAX: usize = 20;
 

@@ -75,6 +75,11 @@ fn html() {
         format!("<p>{formats}{}", "<p>a".repeat(20_000)),
         too_many,
     );
+    check(
+        Format::Html,
+        format!("<pre>{}{}", " ".repeat(4 << 20), "a\n".repeat(200_000)),
+        None,
+    );
     let title = "a ".repeat(100_000);
     check(
         Format::Html,
@@ -94,6 +99,17 @@ fn markdown() {
         Format::Markdown,
         "*a* ".repeat(1 << 20),
         Some("more than 1000000 tags"),
+    );
+    let table = format!(
+        "{}\n{}\n{}\n",
+        "|a".repeat(500),
+        "|-".repeat(500),
+        "a\n".repeat(500)
+    );
+    check(
+        Format::Markdown,
+        table.repeat(100),
+        Some("more than 500000 cells"),
     );
     let aliases = numbered(40, |it| format!("a{}: &a{0} [*a{it}, *a{it}]\n", it + 1));
     check(

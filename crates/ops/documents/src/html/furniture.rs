@@ -18,6 +18,8 @@ const LIST_LINKS_MIN: u32 = 10;
 const SENTENCE_LETTERS_MIN: u32 = 50;
 /// A sidebar or a header has at most this many letters besides its menu, such as a date or a motto.
 const SIDEBAR_LETTERS_MAX: u32 = 100;
+/// The labels beside the links of a pager, such as "Next:", have at most this many letters.
+const LABEL_LETTERS_MAX: u32 = 20;
 /// A button with more letters is content, such as a question that unfolds.
 const BUTTON_LETTERS_MAX: u32 = 20;
 
@@ -33,6 +35,8 @@ pub(super) struct Content {
     /// Whether it has a part that is declared to be navigation, or is named so and has only links.
     has_menu: bool,
     has_pager_link: bool,
+    /// Whether it has a sign by itself that separates the steps of a path.
+    has_path_sign: bool,
     has_sentence: bool,
     has_title: bool,
     /// Whether it has more than the signs by which pages offer a link to a heading.
@@ -104,6 +108,12 @@ pub(super) fn seems_navigation(element: &Element, place: Place) -> bool {
         _ => false,
     };
     let is_pager = content.has_pager_link && matches!(element.name(), "div" | "p" | "table" | "ul");
+    let is_breadcrumbs = content.has_path_sign
+        && content.links >= 2
+        && is_short
+        && content.prose_letters == 0
+        && matches!(element.name(), "div" | "p")
+        && !place.is_in_content;
     let is_sidebar = content.has_menu
         && content.prose_letters <= SIDEBAR_LETTERS_MAX
         && !content.has_title
@@ -118,7 +128,8 @@ pub(super) fn seems_navigation(element: &Element, place: Place) -> bool {
         Mark::Bar | Mark::Suspect => is_linked(50),
         // A sidebar without a name has only links besides its menu.
         _ if is_sidebar && content.prose_letters == 0 && element.name() == "div" => true,
-        _ if is_pager && is_short => is_linked(50),
+        _ if is_breadcrumbs => true,
+        _ if is_pager && is_short => is_linked(50) || content.prose_letters <= LABEL_LETTERS_MAX,
         _ => is_list && content.links >= LIST_LINKS_MIN && is_linked(100),
     }
 }
@@ -135,6 +146,7 @@ impl Content {
         Self {
             letters,
             prose_letters: letters,
+            has_path_sign: matches!(text.trim(), ">" | "»" | "›"),
             has_sentence: letters >= SENTENCE_LETTERS_MIN,
             has_text: !text.chars().all(is_sign),
             ..Self::default()
@@ -191,6 +203,7 @@ impl Content {
         self.has_pager_link |= other.has_pager_link;
         self.has_sentence |= other.has_sentence;
         self.has_title |= other.has_title;
+        self.has_path_sign |= other.has_path_sign;
         self.has_text |= other.has_text;
         self.has_main |= other.has_main;
         self.has_heading |= other.has_heading;

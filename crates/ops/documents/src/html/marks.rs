@@ -73,7 +73,7 @@ pub(super) enum Mark {
     Link,
     /// A link to another site.
     ForeignLink,
-    /// A link to the next, the previous or the parent page.
+    /// A link to the next, the previous or the parent page, or to a translation.
     PagerLink,
 }
 
@@ -125,7 +125,9 @@ impl Mark {
     }
 
     fn of_link(address: Option<&str>, relation: Option<&str>, key: Option<&str>) -> Self {
-        if matches!(relation, Some("next" | "prev" | "up")) || matches!(key, Some("n" | "p")) {
+        if matches!(relation, Some("next" | "prev" | "up" | "alternate"))
+            || matches!(key, Some("n" | "p"))
+        {
             Self::PagerLink
         } else if let Some(address) = address {
             let is_foreign = address.contains("//") || address.starts_with("mailto:");

@@ -47,6 +47,8 @@ fn navigation_is_left_out() {
     for navigation in [
         "<div role=navigation><h3>Previous topic</h3>Files</div>",
         "<footer>Copyright</footer>",
+        "<p>Languages: <a rel=alternate href=fr.html>fr</a></p>",
+        "<div><a href=/>Home</a> &gt; <a href=/a>Guides</a></div>",
         "<div id=sidebar><nav>Menu</nav><h3>Last update</h3>Today</div>",
         "<div id=footer>Last updated today</div>",
         "<div class=navheader><table><tr><th>Chapter 2<td><a href=a.html><img></a></table></div>",

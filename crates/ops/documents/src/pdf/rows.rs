@@ -6,6 +6,8 @@ use super::lines::{Area, LONG_LINE_BYTES, Line, Page};
 
 /// A page with more lines is a drawing rather than a table, and comparing them all would take long.
 const LINES_MAX: usize = 1_000;
+/// A row that has this many lines is not continued.
+const ROW_LINES_MAX: usize = 100;
 /// Blocks that begin less far apart, in points, are in one column.
 const INDENTATION_MAX: f32 = 60.0;
 
@@ -146,7 +148,9 @@ fn from_the_top<'p>(lines: impl Iterator<Item = &'p Line>, prose: &[usize]) -> V
             let gap = area.top - Area::around(row.lines()).bottom;
             let is_nearer_below =
                 below.is_some_and(|it| it.top - area.bottom < gap - 0.1 * band[0].size);
-            !is_nearer_below && row.is_continued_by(&band, prose)
+            !is_nearer_below
+                && row.lines().count() < ROW_LINES_MAX
+                && row.is_continued_by(&band, prose)
         };
         if let Some(above) = rows.pop_if(is_continued) {
             band.extend(above.lines());
