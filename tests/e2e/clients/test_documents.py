@@ -2,10 +2,10 @@
 
 import os
 import random
-import zlib
 
 import pytest
 from embedding_server import models as models
+from pdf_files import pdf, printed
 from server import run_holdfast
 from shell import shell as shell
 from syncing import save
@@ -43,26 +43,6 @@ HTML = """<!doctype html><meta charset="windows-1252"><title>Café</title><style
   it is</pre>"""
 
 
-def pdf(*pages: bytes) -> bytes:
-    """A PDF file whose pages have these drawing commands."""
-    kids = b" ".join(b"%d 0 R" % (4 + 2 * page) for page in range(len(pages)))
-    objects = [b"<</Type/Catalog/Pages 2 0 R>>", b"<</Type/Pages/Kids[%s]/Count %d>>" % (kids, len(pages))]
-    objects.append(b"<</Type/Font/Subtype/Type1/BaseFont/Helvetica>>")
-    for page in map(zlib.compress, pages):
-        resources = b"/MediaBox[0 0 600 800]/Resources<</Font<</F 3 0 R>>>>"
-        objects.append(b"<</Type/Page/Parent 2 0 R%s/Contents %d 0 R>>" % (resources, len(objects) + 2))
-        objects.append(b"<</Length %d/Filter/FlateDecode>>stream\n%s\nendstream" % (len(page), page))
-    file, table = b"%PDF-1.4\n", b"xref\n0 %d\n0000000000 65535 f \n" % (len(objects) + 1)
-    for number, content in enumerate(objects, 1):
-        table += b"%010d 00000 n \n" % len(file)
-        file += b"%d 0 obj\n%s\nendobj\n" % (number, content)
-    return file + table + b"trailer<</Size %d/Root 1 0 R>>\nstartxref\n%d\n%%%%EOF\n" % (len(objects) + 1, len(file))
-
-
-def printed(text: str) -> bytes:
-    return b"BT /F 12 Tf 50 700 Td (%s) Tj ET\n" % text.encode()
-
-
 def prose(sentences: int) -> list[str]:
     chance = random.Random(1)
     words = ["ship", "comes", "home", "late", "with", "grain", "from", "north", "ports", "again"]
@@ -74,11 +54,11 @@ def passages(shell, name: str, *fields: str) -> list[tuple]:
     return [tuple(row[field] for field in fields) for row in rows]
 
 
-def test_each_format_gives_its_text_and_its_headings(shell, tmp_path, name):
+def test_the_first_reading_gives_the_text_and_the_headings_of_each_format(shell, tmp_path, name):
     files = {"a.md": MARKDOWN.replace("\n", "\r\n"), "b.HTML": HTML.encode("cp1252"), "empty.txt": " \n"}
     files |= {"c.pdf": pdf(printed("First page"), b"", printed("Third page")), "d.txt": "Grüße".encode("utf-16")}
     files |= {"e.txt": "Grüße".encode("latin1"), ".hidden/f.md": "Hidden", "logo.png": b"\x89PNG"}
-    notes = shell("import", save(tmp_path / name, files), "--encoding", "latin1")["notes"]
+    notes = shell("import", save(tmp_path / name, files), "--encoding", "latin1", "--reading", 1)["notes"]
     assert all(any(file in note for note in notes) for file in ("empty.txt", "logo.png"))
     lists = "Lists and more\n\none link\ntwo\n\na | b\n1 | 2\n\n# no heading\n\nFolded\nInside & out"
     assert passages(shell, name, "heading", "page", "text") == [
@@ -96,7 +76,7 @@ def test_each_format_gives_its_text_and_its_headings(shell, tmp_path, name):
 
 def test_the_title_of_a_page_is_no_passage_of_its_own(shell, tmp_path, name):
     files = {"a.html": "<title>Mower</title><h1>Blades</h1>Sharp", "b.html": "<title>Hose</title><h1>Hose</h1>Long"}
-    shell("import", save(tmp_path / name, files))
+    shell("import", save(tmp_path / name, files), "--reading", 1)
     assert passages(shell, name, "heading", "text") == [("Mower > Blades", "Blades\n\nSharp"), ("Hose", "Hose\n\nLong")]
 
 
@@ -228,7 +208,7 @@ def test_a_missing_pdftotext_is_named(server, tmp_path, name):
 
 def test_a_line_break_in_markdown_separates_words_in_any_letter_case(shell, tmp_path, name):
     shell("import", save(tmp_path / name, {"a.md": "one<BR>two<Br />three<br>four"}))
-    assert passages(shell, name, "text") == [("one two three four",)]
+    assert passages(shell, name, "text") == [("one\ntwo\nthree\nfour",)]
 
 
 def test_pages_without_text_are_counted(shell, tmp_path, name):

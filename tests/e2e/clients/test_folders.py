@@ -7,6 +7,7 @@ import urllib.request
 
 import pytest
 from embedding_server import models as models
+from pdf_files import pdf, printed
 from shell import shell as shell
 from syncing import save
 from syncing import syncer as syncer
@@ -155,6 +156,8 @@ def test_a_collection_of_the_first_reading_keeps_it_until_the_user_chooses(synce
     syncer.client.drop_collection_properties("docs", ["import.reading", "import.folders"])
     other = save(tmp_path / "other/docs", {"a.md": "Another"})
     assert "only 0 of its 3 passages" in syncer.refused("import", other)
+    for part in ("a.md", "out"):
+        assert f"adds {part} beside docs/{part}" in syncer.refused("import", docs / part, "--collection", "docs")
     syncer.embedded()
     assert "would embed about 3 passages again" in syncer.text("import", docs, "--sync")
     offer = syncer.text("import", docs, "--sync", "--dry-run")
@@ -178,4 +181,7 @@ def test_uploaded_documents_replace_their_own_passages(shell, server, tmp_path, 
     assert "done" in upload(server, {"c.txt": b"three"}, collection=name, documents=True)
     expected = [("a.md", "Title\nnew"), ("b.txt", "two"), ("c.txt", "three"), ("docs/a.md", "folder")]
     assert stored(shell, name) == expected
+    files = {"d.pdf": pdf(printed("Printed")), "e.md": b"# " + b"long " * 1_000_000}
+    assert "e.md: it has more than 4 MiB" in upload(server, files, collection=name)["failed"]["message"]
+    assert ("d.pdf", "Printed") in stored(shell, name)
     assert "b.csv is no document" in upload(server, {"a.md": b"a", "b.csv": b"a\n1"})["failed"]["message"]

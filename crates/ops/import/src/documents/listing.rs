@@ -295,7 +295,23 @@ impl Lister<'_> {
             }),
         }
         self.present.insert(given.resolved.clone(), at);
+        self.add_aliases(given, at);
         Ok(at)
+    }
+
+    /// Release 0.6.0 has remembered no folders, so a new location may be a part of one that is stored.
+    fn add_aliases(&mut self, given: &Given<'_>, at: usize) {
+        let Listing { folders, scope, .. } = &mut self.listing;
+        let end = if given.resolved.is_dir() { "/" } else { "" };
+        for above in given.location.ancestors().skip(1) {
+            if let Some(name) = above.file_name()
+                && folders.all.iter().all(|it| *it.name != *name)
+                && let Ok(within) = given.location.strip_prefix(above)
+            {
+                let alias = format!("{}/{}{end}", name.display(), within.display());
+                scope.aliases.insert(alias, folders.all[at].name.clone());
+            }
+        }
     }
 
     /// Lists all of a remembered folder or file, unless that was done.

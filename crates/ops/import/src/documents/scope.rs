@@ -1,6 +1,6 @@
 //! Which stored passages the documents of an import stand for. Those of other folders stay.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use holdfast_types::counted;
 
@@ -16,6 +16,9 @@ pub(super) struct Scope {
     pub(super) claims: Vec<Claim>,
     /// The names of the remembered folders that are not on this machine.
     pub(super) absent: HashSet<String>,
+    /// The paths that a new folder or file would have as a part of a folder above it that is not
+    /// remembered, each with its own name.
+    pub(super) aliases: HashMap<String, String>,
 }
 
 /// A folder in a location that the collection does not know. Stored passages with its name are its
@@ -30,14 +33,14 @@ pub(super) struct Claim {
 
 impl Scope {
     pub(super) fn contains(&self, path: &str) -> bool {
-        is_within(path, |it| self.paths.contains(it))
+        prefixes(path).any(|it| self.paths.contains(it))
     }
 }
 
-/// Whether a path is listed, or a folder above it with a slash at its end.
-fn is_within(path: &str, is_listed: impl Fn(&str) -> bool) -> bool {
-    let mut folders = path.match_indices('/').map(|(end, _)| &path[..=end]);
-    is_listed(path) || folders.any(is_listed)
+/// The folders above a path, each with a slash at its end, and then the path.
+fn prefixes(path: &str) -> impl Iterator<Item = &str> {
+    let folders = path.match_indices('/').map(|(end, _)| &path[..=end]);
+    folders.chain([path])
 }
 
 /// The name of the folder or single file that a path begins with.
@@ -59,6 +62,8 @@ pub(crate) struct Survey<'a, Row> {
     kept: u64,
     /// The number of rows of all other folders, and the name of one of these.
     foreign: (u64, Option<String>),
+    /// The aliases that stored rows have, by the names that they stand for.
+    found_aliases: BTreeMap<&'a str, &'a str>,
 }
 
 /// The stored rows of one folder.
@@ -95,6 +100,7 @@ impl<'a, Row> Survey<'a, Row> {
             tallies: BTreeMap::new(),
             kept: 0,
             foreign: (0, None),
+            found_aliases: BTreeMap::new(),
         }
     }
 
@@ -105,7 +111,7 @@ impl<'a, Row> Survey<'a, Row> {
         let is_single = scope.has_single_files && name == path;
         let is_own = if self.is_sync {
             (is_single || scope.contains(path))
-                && !is_within(path, |it| self.unreadable.contains(it))
+                && !prefixes(path).any(|it| self.unreadable.contains(it))
         } else {
             self.passages.read.contains(path)
         };
@@ -114,6 +120,11 @@ impl<'a, Row> Survey<'a, Row> {
         let mut row = Some(row);
         self.own.extend(row.take_if(|_| is_own));
         if !is_listed && !scope.absent.contains(name) {
+            if let Some((alias, own)) =
+                prefixes(path).find_map(|it| scope.aliases.get_key_value(it))
+            {
+                self.found_aliases.insert(own, alias);
+            }
             self.foreign.0 += 1;
             self.foreign.1.get_or_insert_with(|| name.to_owned());
             return;
@@ -143,6 +154,13 @@ impl<'a, Row> Survey<'a, Row> {
                 .collect(),
             ..Findings::default()
         };
+        let mut repeated = self.found_aliases.iter();
+        if let Some((own, alias)) = repeated.find(|(own, _)| !self.tallies.contains_key(**own)) {
+            findings.doubts.push(format!(
+                "This adds {own} beside {alias}, which may be the same. If it is, import the whole folder {} once, so that the collection remembers it.",
+                name_in(alias)
+            ));
+        }
         let new_folder = scope.claims.iter().find(|it| it.former.is_none());
         for name in &scope.absent {
             let Some(tally) = self.tallies.remove(name) else {
