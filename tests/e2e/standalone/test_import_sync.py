@@ -44,11 +44,11 @@ def test_a_folder_of_documents_is_followed(syncer, tmp_path):
     save(docs, {"manual.md": manual.replace("Dust", "Wash"), "notes.txt": b"\xff\x00"})
     (docs / "old").rename(docs / "new")
     assert "docs/notes.txt: it is binary" in syncer.refused("import", docs, "--sync")
-    assert syncer.embedded() == ["Care\n\nWash it."]
+    assert syncer.embedded() == ["Manual > Care\nWash it."]
     assert syncer.rows("docs", "path", "position", "heading", "text") == [
-        ("docs/manual.md", 0, "Manual > Setup", "Setup\n\nPlug it in."),
-        ("docs/manual.md", 1, "Manual > Care", "Care\n\nWash it."),
-        ("docs/new/a.html", 0, "Old", "Old\n\nKept"),
+        ("docs/manual.md", 0, "Manual > Setup", "Manual > Setup\nPlug it in."),
+        ("docs/manual.md", 1, "Manual > Care", "Manual > Care\nWash it."),
+        ("docs/new/a.html", 0, "Old", "Old\nKept"),
         ("docs/notes.txt", 0, "", "A note."),
     ]
 
