@@ -117,7 +117,7 @@ pub const ARROWS: &[(&str, &str)] = &[
         routing scan stream-node query-node worker"),
     // Fuzz targets for code that parses untrusted bytes.
     ("fuzz", "crypto geometry spatial types disk journal wal-protocol expr index text segment proto meta wal storage \
-        node-rpc log-node row-files runtime"),
+        node-rpc log-node row-files documents runtime"),
     // The only crate that has root keys. `storage-s3` for the credentials of AWS.
     ("keys", "types crypto runtime meta storage-s3 tls"),
     // Operations: what the command line, the HTTP endpoints and a console share.
