@@ -117,7 +117,7 @@ pub const ARROWS: &[(&str, &str)] = &[
         routing scan stream-node query-node worker"),
     // Fuzz targets for code that parses untrusted bytes.
     ("fuzz", "crypto geometry spatial types disk journal wal-protocol expr index text segment proto meta wal storage \
-        node-rpc log-node row-files runtime"),
+        node-rpc log-node row-files documents runtime"),
     // The only crate that has root keys. `storage-s3` for the credentials of AWS.
     ("keys", "types crypto runtime meta storage-s3 tls"),
     // Operations: what the command line, the HTTP endpoints and a console share.
@@ -130,8 +130,10 @@ pub const ARROWS: &[(&str, &str)] = &[
     // A client of the public API, which must work with servers that are not Holdfast.
     ("client", "types proto"),
     ("copy", "proto client types"),
+    // Parses outside input, and is fuzzed.
+    ("documents", "os"),
     // Runs in the command and in the server, so it may only be a client.
-    ("import", "types runtime proto row-files client copy os"),
+    ("import", "types runtime proto row-files client copy documents os"),
     ("admin", "*"),
     ("commands", "types runtime proto meta client admin region"),
     // The only crate that knows Kubernetes.
