@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from expect import PARAMETER, refused
-from pymilvus import LexicalHighlighter, MilvusClient
+from pymilvus import DataType, LexicalHighlighter, MilvusClient
 from shell import Shell
 from shell import shell as shell
 
@@ -62,6 +62,20 @@ def test_a_question_is_not_matched_by_its_stop_words(
     assert found(client, name, question)[0] == 1
     with refused(PARAMETER, "query_stop_words: must be `english` or `none`"):
         client.alter_collection_field(name, "text", {"query_stop_words": "klingon"})
+
+
+def test_phrases_keep_their_stop_words(client: MilvusClient, name: str) -> None:
+    schema = client.create_schema(auto_id=True)
+    schema.add_field("id", DataType.INT64, is_primary=True)
+    schema.add_field("text", DataType.VARCHAR, max_length=100, enable_analyzer=True, enable_match=True)
+    schema.add_field("vector", DataType.FLOAT_VECTOR, dim=2)
+    index = client.prepare_index_params()
+    index.add_index("vector", index_type="FLAT", metric_type="L2")
+    client.create_collection(name, schema=schema, index_params=index, consistency_level="Strong")
+    client.alter_collection_field(name, "text", {"query_stop_words": "english"})
+    client.insert(name, [{"text": text, "vector": [0, 1]} for text in ("state of the art", "state in an art")])
+    rows = client.query(name, 'phrase_match(text, "state of the art")', output_fields=["text"])
+    assert [row["text"] for row in rows] == ["state of the art"]
 
 
 def test_an_apostrophe_separates_french_words(shell: Shell, client: MilvusClient, tmp_path: Path, name: str) -> None:

@@ -26,7 +26,7 @@ pub(super) fn fits(text: &str, width: usize) -> bool {
     text.lines().all(|line| measure_text_width(line) <= width)
 }
 
-/// Each hit as its score and its values, without nulls. `shown` turns a field's value into text.
+/// Each hit as its score and its values, without null and empty ones. `shown` turns a field's value into text.
 pub(super) fn paragraphs(
     hits: &[Hit],
     width: usize,
@@ -34,7 +34,8 @@ pub(super) fn paragraphs(
 ) -> String {
     let paragraph = |hit: &Hit| {
         let mut lines = Lines::new(format!("{:.4}", hit.distance), width);
-        for (name, value) in hit.entity.iter().filter(|it| !it.1.is_null()) {
+        let values = hit.entity.iter();
+        for (name, value) in values.filter(|it| !it.1.is_null() && it.1 != "") {
             lines.add(&one_line(&format!("{name}: {}", shown(name, value))));
         }
         lines.done + &lines.last + "\n"
