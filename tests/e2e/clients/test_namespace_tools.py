@@ -100,7 +100,6 @@ def test_a_store_from_before_namespaces_restores_and_drops_them(notes, run, star
     older = Operator(start_server(data_dir=unpack("standalone-f709db80", tmp_path / "data")), backup.parent)
     older.restore(f"collection {notes}", backup.name)
     assert older.run("namespaces", notes).splitlines() == TENANTS
-    # The upgrade is not finished, so this is the drop of format level 4.
     MilvusClient(older.server.uri, dedicated=True).drop_partition(notes, TENANTS[0])
     assert older.run("namespaces", notes).splitlines() == TENANTS[1:]
 

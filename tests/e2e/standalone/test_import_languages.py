@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 
 import pytest
-from expect import PARAMETER, refused
+from expect import PARAMETER, UNSUPPORTED, refused
 from pymilvus import DataType, LexicalHighlighter, MilvusClient
+from released import unpack
+from server import Server
 from shell import Shell
 from shell import shell as shell
 
@@ -18,6 +22,10 @@ ENGLISH = [
     "How do I do it, and what do I do if I can't? To be or not to be, that is what they asked of the people here.",
     "The company’s kitchen is cleaned on Fridays, and the program calls `json.dumps` before it sets max_pool_size.",
 ]
+FRENCH = [
+    "Après l'installation du programme, il faut redémarrer la machine pour que les changements prennent effet.",
+    "Les vacances sont de trente jours par an, et chacun les prend quand cela convient à ses collègues de bureau.",
+]
 #: Texts, and a word that only each of them has.
 LATER = {
     "export PORT=8080 のようにサーバーは起動するときに環境変数を読み込みます。": "環境変数",
@@ -27,17 +35,17 @@ LATER = {
 }
 
 
-def load(shell: Shell, folder: Path, name: str, texts: list[str]) -> None:
+def load(shell: Shell, folder: Path, name: str, texts: list[str]) -> str:
     file = folder / f"{name}.jsonl"
     file.write_text("".join(json.dumps({"id": key, "text": text}) + "\n" for key, text in enumerate(texts)))
-    shell("import", file, "--sync", "--text", "text")
+    return shell.text("import", file, "--sync", "--text", "text")
 
 
 def found(client: MilvusClient, name: str, query: str) -> list[int]:
     return [hit["id"] for hit in client.search(name, [query], consistency_level="Strong")[0]]
 
 
-@pytest.mark.parametrize("first", [ENGLISH, ["ok"]], ids=["english", "unknown"])
+@pytest.mark.parametrize("first", [ENGLISH, FRENCH, ["ok"]], ids=["english", "french", "unknown"])
 def test_scripts_without_spaces_are_split_when_they_arrive_later(
     shell: Shell, client: MilvusClient, tmp_path: Path, name: str, first: list[str]
 ) -> None:
@@ -53,7 +61,6 @@ def test_a_question_is_not_matched_by_its_stop_words(
     question = "How do I get the holidays?"
     assert found(client, name, question) == [0]
     assert found(client, name, "to be or not to be") == [1]
-    assert found(client, name, "company") == found(client, name, "json.dumps") == [2]
     highlighter = LexicalHighlighter(highlight_search_text=True, fragment_size=1)
     [[hit]] = client.search(name, [question], highlighter=highlighter)
     assert hit["highlight"]["text"]["fragments"] == ["<em>holiday</em>"]
@@ -78,10 +85,43 @@ def test_phrases_keep_their_stop_words(client: MilvusClient, name: str) -> None:
     assert [row["text"] for row in rows] == ["state of the art"]
 
 
-def test_an_apostrophe_separates_french_words(shell: Shell, client: MilvusClient, tmp_path: Path, name: str) -> None:
-    french = [
-        "Après l'installation du programme, il faut redémarrer la machine pour que les changements prennent effet.",
-        "Les vacances sont de trente jours par an, et chacun les prend quand cela convient à ses collègues de bureau.",
-    ]
-    load(shell, tmp_path, name, french)
-    assert found(client, name, "installations") == [0]
+def test_signs_separate_words(shell: Shell, client: MilvusClient, tmp_path: Path, name: str) -> None:
+    load(shell, tmp_path, name, ENGLISH)
+    assert [found(client, name, word) for word in ("dumps", "pool", "company")] == [[2]] * 3
+    load(shell, tmp_path, f"{name}_french", FRENCH)
+    assert found(client, f"{name}_french", "installations") == [0]
+
+
+def test_the_tokenizer_waits_for_the_end_of_the_upgrade(
+    shell: Shell, start_server: Callable[..., Server], tmp_path: Path, name: str
+) -> None:
+    load(shell, tmp_path, name, ENGLISH)
+    shell("backup", "create", tmp_path / "backups/newer", "--collection", name)
+    restore = ("restore", "collection", name, "--from", tmp_path / "backups/newer")
+    older = Shell(start_server(data_dir=unpack("standalone-51a94f4e", tmp_path / "data")))
+    remedy = "run `holdfast upgrade finish"
+    analyzer = json.dumps({"tokenizer": "multilingual"})
+    japanese = [text for text in LATER if "の" in text] * 3
+    with closing(MilvusClient(older.server.uri)) as client:
+        for collection, texts, word in [("english", ENGLISH, "fridays"), ("japanese", japanese, "環境変数")]:
+            assert f"{remedy} --server" in load(older, tmp_path, collection, texts)
+            assert found(client, collection, word)
+        load(older, tmp_path, "english", [*ENGLISH, *LATER])
+        assert found(client, "english", "環境変数") == []
+
+        file = tmp_path / "english.jsonl"
+        assert remedy in older.refused("import", file, "--collection", "own", "--text", "text", "--analyzer", analyzer)
+        assert remedy in older.refused(*restore)
+        field = {"max_length": 9, "nullable": True}
+        with refused(UNSUPPORTED, remedy):
+            client.add_collection_field(
+                "english", "more", DataType.VARCHAR, enable_analyzer=True, analyzer_params=analyzer, **field
+            )
+        client.add_collection_field("english", "more", DataType.VARCHAR, **field)
+        with refused(UNSUPPORTED, remedy):
+            client.alter_collection_field("english", "more", {"enable_analyzer": True, "analyzer_params": analyzer})
+
+        older("upgrade", "finish")
+        older(*restore)
+        assert remedy not in older.text("import", file, "--replace", "--fresh", "--text", "text")
+        assert found(client, "english", "環境変数") == [len(ENGLISH)]

@@ -1,4 +1,4 @@
-"""The format level: released data are at level 4 until `holdfast upgrade finish`.
+"""The format level: released data are at level 5 until `holdfast upgrade finish`.
 
 That this release can then be rolled back is what `upgrade_drill.py` shows, which needs the old binary.
 """
@@ -8,7 +8,7 @@ import shutil
 from contextlib import closing
 
 import pytest
-from expect import COLLECTION_NOT_LOADED, refused
+from expect import UNSUPPORTED, refused
 from format_level import finish, status
 from pymilvus import DataType, MilvusClient
 from released import unpack
@@ -44,8 +44,8 @@ def index_built_for_ivf(client: MilvusClient, name: str) -> str:
     return client.describe_index(name, "v")["served_by"].split()[0]
 
 
-@pytest.mark.parametrize("release", ["383e80d7", "a1475474"])
-def test_released_data_are_at_level_4_until_the_upgrade_is_finished(start_server, tmp_path, release):
+@pytest.mark.parametrize("release", ["383e80d7", "51a94f4e"])
+def test_released_data_are_at_level_5_until_the_upgrade_is_finished(start_server, tmp_path, release):
     data = unpack(f"standalone-{release}", tmp_path / "data")
     server = start_server(data_dir=data)
 
@@ -75,15 +75,15 @@ def test_released_data_are_at_level_4_until_the_upgrade_is_finished(start_server
         tenants.add_field("v", DataType.FLOAT_VECTOR, dim=2)
         client.create_collection("spaces", schema=tenants)
         client.insert("spaces", [{"id": 1, "v": [1, 2]}], namespace="acme")
-        # At level 4, a drop is a delete by filter.
-        with refused(COLLECTION_NOT_LOADED, "not loaded"):
-            client.drop_partition("spaces", "acme")
+        client.drop_partition("spaces", "acme")
+        with refused(UNSUPPORTED, "field text: .* run `holdfast upgrade finish` first"):
+            create(client, "scripts", tokenizer="multilingual")
     assert archive_version(1) == 2
     before = lose_metadata()
-    assert before["level"] == 4 and any("namespace" in feature for feature in before["waiting"])
+    assert before["level"] == 5 and any("multilingual" in feature for feature in before["waiting"])
     for _ in range(2):
-        assert "format level 5" in finish(server).stdout
-    assert lose_metadata() == {"level": 5, "newest_level": 5, "processes": [], "waiting": []}
+        assert "format level 6" in finish(server).stdout
+    assert lose_metadata() == {"level": 6, "newest_level": 6, "processes": [], "waiting": []}
     assert archive_version(2) == 2
 
     # The log comes back from the archive, which has files of both levels.
@@ -93,7 +93,7 @@ def test_released_data_are_at_level_4_until_the_upgrade_is_finished(start_server
     with closing(MilvusClient(server.start().uri)) as client:
         client.load_collection("new")
         assert [row["id"] for row in client.query("new", "id > 0", consistency_level="Strong")] == [1, 2]
-        client.drop_partition("spaces", "acme")
+        create(client, "scripts", tokenizer="multilingual")
 
 
 def test_only_administrators_may_finish_and_the_audit_log_has_it(start_server, tmp_path):
@@ -106,7 +106,7 @@ def test_only_administrators_may_finish_and_the_audit_log_has_it(start_server, t
     token.write_text("guest:another-password")
     assert "does not have the role admin" in finish(server, "--token-file", str(token)).stderr
     token.write_text("root:a-long-password")
-    assert json.loads(finish(server, "--token-file", str(token), "--json").stdout)["level"] == 5
+    assert json.loads(finish(server, "--token-file", str(token), "--json").stdout)["level"] == 6
     server.stop()
     events = [json.loads(line) for line in audit.read_text().splitlines()]
     results = {event["user"]: event["result"] for event in events if event["call"] == "FinishUpgrade"}

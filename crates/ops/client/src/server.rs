@@ -120,6 +120,7 @@ calls! {
     "ReleasePartitions": ReleasePartitionsRequest;
     "RenameCollection": RenameCollectionRequest;
     "RestoreSnapshot": RestoreSnapshotRequest -> RestoreSnapshotResponse;
+    "RunAnalyzer": RunAnalyzerRequest -> RunAnalyzerResponse;
     "Search": SearchRequest -> SearchResults;
     "SelectGrant": SelectGrantRequest -> SelectGrantResponse;
     "SelectRole": SelectRoleRequest -> SelectRoleResponse;

@@ -1,7 +1,10 @@
 //! Lets a synced collection follow its table when cells become empty and columns are added.
 
 use anyhow::Context;
-use holdfast_client::{request, server::Collection};
+use holdfast_client::{
+    request,
+    server::{Collection, Server},
+};
 use holdfast_proto::{milvus::schema as wire, schema::field_to_domain};
 use holdfast_types::{CollectionSchema, DataType, FieldId};
 use prost::Message;
@@ -23,6 +26,7 @@ pub(crate) fn allow_empty_cells(schema: &mut wire::CollectionSchema) {
 
 /// Adds to `schema` a nullable field for each column of scalars that has none, and returns those fields.
 pub(crate) fn plan_fields(
+    server: &Server,
     schema: &mut CollectionSchema,
     profile: &Profile,
     options: &Options,
@@ -38,7 +42,7 @@ pub(crate) fn plan_fields(
         generate_key: true,
         ..options.clone()
     };
-    let inferred = infer::schema(profile, None, &without_key, &mut Vec::new())?;
+    let inferred = infer::schema(server, profile, None, &without_key, &mut Vec::new())?;
     let mut added = Vec::new();
     for column in columns {
         let origin = names::origin(&column.name);

@@ -1,6 +1,7 @@
 //! Infers the schema of a new collection.
 
 use anyhow::{Context, bail, ensure};
+use holdfast_client::server::Server;
 use holdfast_proto::{
     kv::{self, pair},
     milvus::schema::{CollectionSchema, FieldSchema, FunctionSchema, FunctionType},
@@ -26,6 +27,7 @@ pub(crate) const UNKNOWN_DIM: u32 = MIN_DIM;
 
 /// A schema that is being inferred.
 struct Draft<'a> {
+    server: &'a Server,
     profile: &'a Profile,
     options: &'a Options,
     notes: &'a mut Vec<String>,
@@ -37,12 +39,14 @@ struct Draft<'a> {
 /// Infers a schema from the profiled columns. An `exported` schema is kept, except for what the
 /// options change.
 pub(crate) fn schema(
+    server: &Server,
     profile: &Profile,
     exported: Option<CollectionSchema>,
     options: &Options,
     notes: &mut Vec<String>,
 ) -> anyhow::Result<CollectionSchema> {
     let mut draft = Draft {
+        server,
         profile,
         options,
         notes,
@@ -330,12 +334,11 @@ impl Draft<'_> {
             && kv::get(&self.field_of(column)?.type_params, ENABLE_ANALYZER).is_none()
         {
             let placed = self.placed.iter().find(|it| it.0.name == column);
-            let guess = crate::language::guess(placed.map_or("", |it| &it.0.sample));
-            self.notes.extend(guess.language.map(|language| {
-                format!(
-                    "Column {column:?} is searched as {language}. --analyzer chooses another way."
-                )
-            }));
+            let sample = placed.map_or("", |it| &it.0.sample);
+            let guess = crate::language::guess(sample, self.server)?;
+            let notes = guess.notes.iter();
+            self.notes
+                .extend(notes.map(|it| format!("Column {column:?} is searched as {it}")));
             guessed = guess.params;
         }
         let text = self.field_of(column)?;

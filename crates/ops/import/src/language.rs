@@ -1,5 +1,8 @@
 //! Chooses the analyzer for keyword search by the language of a column.
 
+mod level_5;
+
+use holdfast_client::server::Server;
 use holdfast_proto::{kv::pair, milvus::common::KeyValuePair};
 use holdfast_types::schema::ANALYZER_PARAMS;
 use serde_json::json;
@@ -9,65 +12,41 @@ use whatlang::{Lang, Script};
 pub(crate) const SAMPLE_BYTES: usize = 16 << 10;
 /// Minimum size of a sample from which the language is detected.
 const SAMPLE_BYTES_MIN: usize = 200;
-/// Despite its name, this tokenizer finds the words of all scripts. Unlike `icu`, it leaves out symbols.
-const ALL_SCRIPTS: &str = "thai";
-/// The languages that join words with apostrophes. [`ALL_SCRIPTS`] would not find "homme" in "l'homme".
-const WITH_APOSTROPHES: [Lang; 4] = [Lang::Cat, Lang::Fra, Lang::Ita, Lang::Tur];
 /// The type parameter that leaves stop words out of queries.
 const QUERY_STOP_WORDS: &str = "query_stop_words";
 
 /// How a column is searched by keywords.
 pub(crate) struct Guess {
-    /// The language of the sample, if it is certain and has rules of its own.
-    pub(crate) language: Option<&'static str>,
+    /// Sentences for the user, each of which goes on from "The column is searched as".
+    pub(crate) notes: Vec<String>,
     /// The type parameters of the column's field.
     pub(crate) params: Vec<KeyValuePair>,
 }
 
 /// Chooses an analyzer by a sample. A field keeps it for good, so it finds the words of every script, also of
 /// those that the sample lacks. The language only adds stemming, so a wrong guess never hides a word that is
-/// searched for as it is written.
-pub(crate) fn guess(sample: &str) -> Guess {
+/// searched for as it is written. Blocks while it asks whether the server takes that analyzer.
+pub(crate) fn guess(sample: &str, server: &Server) -> anyhow::Result<Guess> {
     let detected = whatlang::detect(sample);
     let detected = detected.filter(|it| it.is_reliable() && sample.len() >= SAMPLE_BYTES_MIN);
     let language = detected.as_ref().map(|it| it.lang());
-    let stemmer = language.and_then(stemmer_of);
+    let mut notes = Vec::new();
     let mut filters = vec![json!("lowercase")];
-    if language == Some(Lang::Eng) {
-        // The stemmer takes "'s" off a word, but not "’s".
-        filters.push(json!("asciifolding"));
+    if let Some(language) = language
+        && let Some(stemmer) = stemmer_of(language)
+    {
+        filters.push(json!({"type": "stemmer", "language": stemmer}));
+        let name = language.eng_name();
+        notes.push(format!("{name}. --analyzer chooses another way."));
     }
-    filters.extend(
-        stemmer
-            .iter()
-            .map(|name| json!({"type": "stemmer", "language": name})),
-    );
-    let has_apostrophes = language.is_some_and(|it| WITH_APOSTROPHES.contains(&it));
-    let tokenizer = if has_apostrophes && !sample.contains(is_written_without_spaces) {
-        "standard"
-    } else {
-        ALL_SCRIPTS
-    };
-    let analyzer = json!({"tokenizer": tokenizer, "filter": filters});
+    let mut analyzer = json!({"tokenizer": "multilingual", "filter": filters});
+    notes.extend(level_5::fall_back(&mut analyzer, language, server)?);
     let mut params = vec![pair(ANALYZER_PARAMS, analyzer.to_string())];
     // English stop words can be nouns of another language in Latin letters, such as "or" in French.
     if detected.is_none_or(|it| it.lang() == Lang::Eng || it.script() != Script::Latin) {
         params.push(pair(QUERY_STOP_WORDS, "english"));
     }
-    Guess {
-        language: language
-            .filter(|_| stemmer.is_some())
-            .map(|it| it.eng_name()),
-        params,
-    }
-}
-
-/// Whether a character is Thai, Lao, Burmese, Khmer, Japanese or Chinese.
-fn is_written_without_spaces(character: char) -> bool {
-    matches!(
-        character,
-        '\u{e00}'..='\u{eff}' | '\u{1000}'..='\u{109f}' | '\u{1780}'..='\u{17ff}' | '\u{3040}'..='\u{30ff}' | '\u{4e00}'..='\u{9fff}'
-    )
+    Ok(Guess { notes, params })
 }
 
 /// The name of a language's stemmer.

@@ -171,7 +171,7 @@ pub(crate) fn plan(
             (existing.schema.clone(), &existing.properties)
         }
         None => {
-            new = infer::schema(&profile, exported, options, &mut notes)?;
+            new = infer::schema(at.server, &profile, exported, options, &mut notes)?;
             if let Some(predecessor) = predecessor {
                 predecessor.pass_on(&mut new, given, &profile, &mut notes);
             }
@@ -242,7 +242,7 @@ pub(crate) fn plan(
         .extend(namespace_column.map(|_| holdfast_client::namespaces::column()));
     let mut added = Vec::new();
     if existing.is_some() && mode == Mode::Sync {
-        added = growth::plan_fields(&mut schema, &profile, options)?;
+        added = growth::plan_fields(at.server, &mut schema, &profile, options)?;
     }
     let layout = Layout::new(&profile, &schema, &zone, options, &mut notes)?;
     files.columns = Arc::new(layout.changed.clone());

@@ -175,6 +175,10 @@ impl Import<'_> {
             observer,
         )
         .map_err(with_remedy)?;
+        // A note can quote a refusal of the server, with the command that helps.
+        for note in &mut planned.plan.notes {
+            *note = self.commands.complete(note);
+        }
         if let Some(predecessor) = predecessor {
             predecessor.pass_on_properties(&mut planned);
         }

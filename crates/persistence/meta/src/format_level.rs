@@ -13,6 +13,7 @@ pub mod processes;
 use std::fmt;
 
 use bytes::Bytes;
+use holdfast_types::{Code, Failure};
 
 use crate::{Expect, MetaError, MetaStore, Txn, envelope, keys};
 
@@ -20,6 +21,7 @@ use crate::{Expect, MetaError, MetaStore, Txn, envelope, keys};
 pub const CLUSTER_ID_BYTES: usize = 16;
 /// The byte that follows the level in a store that defers erasure.
 const DEFERS_ERASURE: u8 = 1;
+const MULTILINGUAL_TOKENIZER: &str = "the tokenizer `multilingual`";
 
 /// Which formats may be written to a store. Once the store has data, its level only rises.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,23 +34,36 @@ pub enum FormatLevel {
     V3 = 3,
     /// What release 0.5.0 reads.
     V4 = 4,
-    /// What this release adds.
+    /// What release 0.6.0 reads.
     V5 = 5,
+    /// What this release adds.
+    V6 = 6,
 }
 
 impl FormatLevel {
     /// The highest level that this release knows. New stores have it.
-    pub const NEWEST: Self = Self::V5;
+    pub const NEWEST: Self = Self::V6;
     /// The only other level that this release writes. A store below it is raised before any role starts.
-    pub const PREVIOUS: Self = Self::V4;
+    pub const PREVIOUS: Self = Self::V5;
 
     /// All levels that this release knows, the lowest first.
-    const ALL: [Self; 5] = [Self::V1, Self::V2, Self::V3, Self::V4, Self::V5];
+    const ALL: [Self; 6] = [Self::V1, Self::V2, Self::V3, Self::V4, Self::V5, Self::V6];
     /// The features that need the newest level, as `holdfast upgrade status` lists them.
-    pub const NEW_FEATURES: [&str; 2] = [
-        "dropping a namespace with one log record",
-        "changing the embedding model of a collection",
-    ];
+    pub const NEW_FEATURES: [&str; 1] = [MULTILINGUAL_TOKENIZER];
+
+    /// Checks that a store at this level may have an analyzer with the tokenizer `multilingual`.
+    ///
+    /// # Errors
+    /// `Unsupported`, with the remedy.
+    pub fn check_multilingual(self) -> Result<(), Failure> {
+        if self >= Self::V6 {
+            return Ok(());
+        }
+        let problem = format!(
+            "the previous release can't read {MULTILINGUAL_TOKENIZER}: run `holdfast upgrade finish` first"
+        );
+        Err(Failure::new(Code::Unsupported, problem))
+    }
 
     /// The number that is stored and shown.
     #[must_use]

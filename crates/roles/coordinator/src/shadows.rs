@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_meta::{CollectionMeta, FormatLevel, IndexMeta, NameOf, check_name};
+use holdfast_meta::{CollectionMeta, IndexMeta, NameOf, check_name};
 use holdfast_node_api::coordinator::{
     CollectionName, CreateIndexRequest, Pair, ShadowChange, ShadowStep,
 };
@@ -28,12 +28,6 @@ impl CoordinatorService {
         let live = &change.field;
         let mut index = IndexId(0);
         if let ShadowStep::Add { .. } = change.step {
-            if self.parts.catalog.snapshot().format_level() < FormatLevel::V5 {
-                return Err(Failure::new(
-                    Code::Unsupported,
-                    "the previous release would misread a collection that changes its model: run `holdfast upgrade finish` first",
-                ));
-            }
             index = IndexId(self.parts.catalog.allocate_ids(1).await?);
         }
         let now = self.hlc.next();

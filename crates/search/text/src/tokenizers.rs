@@ -4,18 +4,22 @@
 //! |----------------|-------------------------------------------------------------|
 //! | `runs`         | words between characters that belong to none                |
 //! | `dictionaries` | words that are not separated, by jieba and ICU              |
+//! | `multilingual` | runs, and dictionaries for scripts without spaces           |
 //! | `languages`    | the analyzer for the language of a text                     |
 
 mod dictionaries;
 mod languages;
+mod multilingual;
 mod runs;
 
 use std::ops::Range;
 
 pub(crate) use self::dictionaries::{Chinese, DEFAULT_DICTIONARY};
+pub use self::multilingual::{has_multilingual, is_multilingual};
 use self::{
     dictionaries::AnyLanguage,
     languages::ByLanguage,
+    multilingual::Multilingual,
     runs::{Between, Runs, Words},
 };
 use crate::{
@@ -35,7 +39,9 @@ pub(crate) fn start(param: &Param<'_>) -> Result<Chain, InvalidAnalyzer> {
         let problem = format!("`{name}` needs parameters, in an object with `type`");
         params.as_ref().ok_or_else(|| param.invalid(problem))
     };
-    if let ("standard" | "whitespace" | "icu" | "thai", Some(params)) = (name, &params) {
+    if let ("standard" | "whitespace" | "icu" | "thai" | multilingual::NAME, Some(params)) =
+        (name, &params)
+    {
         params.only(&["type"])?;
     }
     let rules = param.rules;
@@ -47,6 +53,7 @@ pub(crate) fn start(param: &Param<'_>) -> Result<Chain, InvalidAnalyzer> {
             rules,
         }),
         "thai" => thai(rules),
+        multilingual::NAME => Chain::new(Multilingual(rules)),
         "jieba" => Chain::new(match &params {
             Some(params) => Chinese::read(params)?,
             None => Chinese::new(rules),
@@ -67,7 +74,7 @@ pub(crate) fn start(param: &Param<'_>) -> Result<Chain, InvalidAnalyzer> {
         other => {
             return Err(param.invalid(format!(
                 "unsupported tokenizer: there is no tokenizer `{other}`; possible are standard, whitespace, jieba, icu, thai, \
-                 char_group and language_identifier"
+                 multilingual, char_group and language_identifier"
             )));
         }
     })

@@ -19,6 +19,7 @@ use holdfast_proto::backup::{
     BackupReport, BackupScope, Restore, RestoredCollection, logins_to_wire,
 };
 use holdfast_storage::space::SpaceReservation;
+use holdfast_text::has_multilingual;
 use holdfast_types::{
     ChannelId, Code, CollectionId, Failure, Lsn, Timestamp, backup::Logins, counted,
 };
@@ -394,6 +395,10 @@ impl RestoreService {
         progress: &Progress,
     ) -> Result<(CollectionMeta, Option<String>), Failure> {
         let collection = selected.collection;
+        if collection.meta.schema.fields.iter().any(has_multilingual) {
+            let level = self.parts.catalog.snapshot().format_level();
+            level.check_multilingual()?;
+        }
         let placement = self.place(&collection.meta, &selected.to, points)?;
         let target = self.restore_target();
         let verifier = self.verifier();

@@ -1,9 +1,9 @@
 //! Gives the analyzers of new fields the newest version, and their files.
 
 use holdfast_node_api::coordinator::{AlterParams, CollectionName, Pair};
-use holdfast_text::{QUERY_STOP_WORDS, QueryStopWords, Version, files, version};
+use holdfast_text::{QUERY_STOP_WORDS, QueryStopWords, Version, files, has_multilingual, version};
 use holdfast_types::{
-    CollectionSchema, Failure, FieldSchema,
+    Cause, CollectionSchema, Failure, FieldSchema,
     schema::{ANALYZER_PARAMS, ENABLE_ANALYZER},
 };
 
@@ -13,6 +13,13 @@ use crate::{Proxy, read::terms};
 /// Returns a new field in its stored form, with its analyzer's version and files filled in.
 pub(super) async fn assign(proxy: &Proxy, mut field: FieldSchema) -> Result<FieldSchema, Failure> {
     terms::stop_words_of(&field)?;
+    if has_multilingual(&field) {
+        let allowed = proxy.snapshot().format_level().check_multilingual();
+        allowed.map_err(|e| {
+            e.within(format_args!("field {}", field.name))
+                .caused_by(Cause::Field)
+        })?;
+    }
     let files = file_resource::contents(proxy, files::named_by(&field)).await;
     let files = files.map_err(|e| e.within(format_args!("field {}", field.name)))?;
     version::assign_with_files(&mut field, &files);

@@ -3,7 +3,9 @@
 use holdfast_proto::{milvus::milvus, status};
 use holdfast_runtime::MemoryKind;
 use holdfast_segment::{CancelOnDrop, cancellable};
-use holdfast_text::{Analyzer, FieldAnalyzer, files, matching::TextQuery, term_id};
+use holdfast_text::{
+    Analyzer, FieldAnalyzer, files, is_multilingual, matching::TextQuery, term_id,
+};
 use holdfast_types::{Coded, Failure, limits::MAX_VARCHAR_LENGTH};
 use serde::Deserialize;
 
@@ -179,6 +181,10 @@ impl Analyzers {
 
 /// The analyzer of a definition, which can take long to build.
 async fn analyzer(proxy: &Proxy, params: String) -> Result<Analyzer, Failure> {
+    // Clients try a definition here to learn whether a field can have it.
+    if is_multilingual(&params) {
+        proxy.snapshot().format_level().check_multilingual()?;
+    }
     let files = file_resource::contents(proxy, files::named_in(&params)).await;
     let files = files.map_err(|e| e.within("analyzer_params"))?;
     let made = proxy

@@ -41,7 +41,7 @@ use crate::{
 };
 
 /// Maximum number of rows that are found, and deleted as one event, at a time.
-pub(super) const BATCH_ROWS_MAX: usize = 100_000;
+const BATCH_ROWS_MAX: usize = 100_000;
 
 /// Deletes rows by key or filter.
 pub(crate) async fn delete(
@@ -234,7 +234,7 @@ struct DeleteProgress {
 }
 
 impl DeleteByFilter<'_> {
-    pub(super) async fn run_once(&self, writer: &Writer<'_>) -> Result<Written, Failure> {
+    async fn run_once(&self, writer: &Writer<'_>) -> Result<Written, Failure> {
         let work = async { self.run(writer).await.map(|(rows, ts)| (ts, rows)) };
         writer.unless_completed(Box::pin(work)).await
     }
@@ -400,16 +400,14 @@ impl DeleteByFilter<'_> {
         after: Option<Pk>,
     ) -> Result<FoundKeys, Failure> {
         let primary = self.meta.schema.client_primary();
-        // A dropped namespace loses its expired rows too, which a longer time to live would bring back.
-        let is_drop = self.filter.is_always_true();
         let spec = QuerySpec {
-            filter: (!is_drop).then(|| Arc::clone(&self.filter)),
+            filter: Some(Arc::clone(&self.filter)),
             keys,
             fields: vec![primary.id],
             limit,
             after,
             at: view.ts,
-            ttl_before: resolve::expired_before(self.proxy, self.meta).filter(|_| !is_drop),
+            ttl_before: resolve::expired_before(self.proxy, self.meta),
             one_per_namespace: false,
         };
         let rows = view.query(self.proxy, spec, false).await?.batch;

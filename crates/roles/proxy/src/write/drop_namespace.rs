@@ -1,10 +1,8 @@
 //! Drops a namespace. The owner of each channel finds its keys, and deletes them with one record.
 
-mod level_4;
-
 use std::sync::Arc;
 
-use holdfast_meta::{CollectionMeta, FormatLevel, limits::Limit};
+use holdfast_meta::{CollectionMeta, limits::Limit};
 use holdfast_node_api::write::WritePart;
 use holdfast_types::{Failure, Namespace, PartitionId};
 
@@ -24,9 +22,6 @@ pub(crate) async fn drop_namespace(
     let limiter = &proxy.admission.limiter;
     limiter.admit_write(meta, Limit::Delete, "", &()).await?;
     let writer = Writer::without_key(proxy, meta).by_name(name);
-    if proxy.snapshot().format_level() < FormatLevel::V5 {
-        return level_4::delete_rows(proxy, meta, &writer, namespace).await;
-    }
     let shards = match meta.shard_of_namespace(&namespace) {
         Some(shard) => vec![shard],
         None => meta.shard_ids().map(|shard| shard.index).collect(),

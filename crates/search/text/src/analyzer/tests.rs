@@ -12,6 +12,7 @@ const DEFINITIONS: &[&str] = &[
     r#"{"type": "chinese"}"#,
     r#"{"type": "arabic"}"#,
     r#"{"type": "thai"}"#,
+    r#"{"tokenizer": "multilingual"}"#,
     r#"{"tokenizer": "whitespace", "filter": ["asciifolding", "alphanumonly"]}"#,
     r#"{"tokenizer": "icu", "filter": ["removepunct", "lowercase", "pinyin"]}"#,
     r#"{"tokenizer": {"type": "jieba", "dict": ["分词器"], "mode": "exact", "hmm": false}}"#,
@@ -114,9 +115,11 @@ fn an_expression_is_interrupted_within_a_term() {
 
 #[test]
 fn a_text_without_spaces_is_given_up() {
-    let (analyzer, asked) = impatient(r#"{"tokenizer": "icu"}"#);
-    assert!(analyzer.tokens(&"中文".repeat(5_000)).len() <= 100);
-    assert!(asked.load(Ordering::Relaxed) <= 102);
+    for tokenizer in ["icu", "multilingual"] {
+        let (analyzer, asked) = impatient(&format!(r#"{{"tokenizer": "{tokenizer}"}}"#));
+        assert!(analyzer.tokens(&"中文".repeat(5_000)).len() <= 100);
+        assert!(asked.load(Ordering::Relaxed) <= 102);
+    }
 }
 
 #[test]

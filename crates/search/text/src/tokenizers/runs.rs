@@ -1,5 +1,7 @@
 //! Tokenizers that split a text at delimiter characters.
 
+use std::{iter, ops::Range};
+
 use regex::Regex;
 
 use super::Output;
@@ -34,16 +36,22 @@ pub(super) struct Words(pub(super) Rules);
 impl Tokenizer for Words {
     fn tokenize(&self, text: &str, _: &Stop, each: Each<'_>) {
         let mut output = Output::new(text, self.0, each);
-        let mut end = 0;
-        while let Some(skipped) = text[end..].find(char::is_alphanumeric) {
-            let start = end + skipped;
-            let len =
-                text[start..].find(|c: char| !(c.is_alphanumeric() || is_mark(c) || is_joiner(c)));
-            end = len.map_or(text.len(), |len| start + len);
-            let word = text[start..end].trim_end_matches(is_joiner);
-            output.next(start..start + word.len(), |_| Kind::Word);
+        for word in words(text) {
+            output.next(word, |_| Kind::Word);
         }
     }
+}
+
+/// The bytes of each word that [`Words`] finds.
+pub(super) fn words(text: &str) -> impl Iterator<Item = Range<usize>> {
+    let mut end = 0;
+    iter::from_fn(move || {
+        let start = end + text[end..].find(char::is_alphanumeric)?;
+        let len =
+            text[start..].find(|c: char| !(c.is_alphanumeric() || is_mark(c) || is_joiner(c)));
+        end = len.map_or(text.len(), |len| start + len);
+        Some(start..start + text[start..end].trim_end_matches(is_joiner).len())
+    })
 }
 
 /// A tokenizer that emits the text between delimiter characters.

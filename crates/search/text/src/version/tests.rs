@@ -92,6 +92,7 @@ fn tokenizers() -> Vec<Value> {
         json!("standard"),
         json!("icu"),
         json!("thai"),
+        json!("multilingual"),
         json!("jieba"),
         json!({"type": "jieba", "mode": "exact"}),
         json!("whitespace"),
