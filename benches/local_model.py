@@ -42,9 +42,9 @@ def by_server(server: Server, texts: list[str]) -> tuple[Vectors, float]:
     schema.add_field("id", DataType.INT64, is_primary=True)
     schema.add_field("text", DataType.VARCHAR, max_length=65535)
     schema.add_field("vector", DataType.FLOAT_VECTOR, dim=384)
-    schema.add_function(
-        Function("meaning", FunctionType.TEXTEMBEDDING, ["text"], ["vector"], params={"provider": "local"})
-    )
+    # With 8 bits, the vectors of onnxruntime would depend on their batch.
+    params = {"provider": "local", "bits": "32"}
+    schema.add_function(Function("meaning", FunctionType.TEXTEMBEDDING, ["text"], ["vector"], params=params))
     client.create_collection(
         "texts", schema=schema, index_params=client.prepare_index_params("vector", metric_type="COSINE")
     )

@@ -94,7 +94,7 @@ def test_each_row_gets_the_vector_that_the_local_model_gives_it(start_server, re
     remote, local = start_server(env={"HOLDFAST_MODELS__OPENAI_URL": url}), start_server(name="local")
     Shell(remote)("import", FAQ, "--embed", "answer", "--model", "mini")
     assert "refund" in Shell(remote)("search", "faq", "I want my money back")[0]["entity"]["answer"]
-    Shell(local)("import", FAQ, "--embed", "answer")
+    Shell(local)("import", FAQ, "--embed", "answer", "--model-param", "bits=32")
     assert (vectors(remote, "faq") * vectors(local, "faq")).sum(axis=1).min() > 0.99
 
 

@@ -84,6 +84,8 @@ pub(crate) const INGESTION_PROMPT: &str = "ingestion_prompt";
 pub(crate) const SEARCH_PROMPT: &str = "search_prompt";
 /// The parameter of a local model that has texts put into lower case.
 pub(crate) const LOWER_CASE: &str = "do_lower_case";
+/// The parameter of a local model that chooses its graph.
+pub(crate) const BITS: &str = "bits";
 /// Maximum number of texts in a call that a client can ask for.
 const BATCH_MAX: usize = 1_024;
 /// The working memory of a local model for one text.
@@ -228,6 +230,12 @@ impl EmbeddingModel {
     }
 }
 
+/// Whether a function keeps this parameter. The others only steer its definition.
+#[must_use]
+pub fn is_recorded(key: &str) -> bool {
+    !["wait", BITS].iter().any(|it| it.eq_ignore_ascii_case(key))
+}
+
 /// Parses the `dim` parameter, and returns whether to ask the model for that dimension. 0 leaves it
 /// to the model; any other value must match the field.
 fn asks_dim(text: &str, dim: usize) -> Result<bool, Failure> {
@@ -273,9 +281,11 @@ fn prompt(take: &mut impl FnMut(&str) -> Option<String>, key: &str) -> Result<St
 fn local(take: &mut impl FnMut(&str) -> Option<String>) -> Result<Protocol, Failure> {
     let pooling = take("pooling").map(|text| text.trim().to_ascii_lowercase().parse());
     let pooling = pooling.transpose();
+    let bits = take(BITS).map(|text| text.trim().parse()).transpose();
     Ok(Protocol::Local(Choice {
         name: take("model_name"),
         hash: take("model_hash"),
+        bits: bits.map_err(|why| Failure::invalid(format!("{BITS}: {why}")))?,
         waits: boolean(take, "wait")?.unwrap_or(true),
         lowers: boolean(take, LOWER_CASE)?,
         pooling: pooling.map_err(|why| Failure::invalid(format!("pooling: {why}")))?,

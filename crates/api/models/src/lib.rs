@@ -31,8 +31,8 @@ mod tests;
 
 pub use self::{
     batches::{Outcome, first_refused},
-    embedding::{EmbeddingModel, Purpose},
-    local::LocalModels,
+    embedding::{EmbeddingModel, Purpose, is_recorded},
+    local::{LocalModels, Predecessors},
     options::Options,
     retry::{Patience, RefusedTexts},
     servers::{Model, ModelServers, Provider, for_client, refused_text},

@@ -1,10 +1,12 @@
 //! Embedding models that run in this process. Each is loaded on first use, and then stays in memory.
 
+mod bits;
 pub(crate) mod config;
 pub(crate) mod definition;
 mod encoder;
 mod files;
 mod hub;
+mod predecessors;
 mod sources;
 
 use std::{
@@ -24,14 +26,16 @@ use holdfast_storage::{Digest, Store};
 use holdfast_types::{Cause, Code, Failure};
 use parking_lot::Mutex;
 
+pub use self::predecessors::Predecessors;
 use self::{
+    bits::{Bits, has_8_bits},
     config::{Config, Pooling, Reading},
     encoder::Encoder,
     files::Progress,
     hub::Hub,
-    sources::{Sources, unusable},
+    sources::{Sources, Wanted, unusable},
 };
-use crate::{Options, pace::Pace};
+use crate::{Options, embedding::BITS, options::DEFAULT_MODEL, pace::Pace};
 
 /// How long a caller that shows the progress of a download waits for an answer.
 const PROGRESS_EVERY: Duration = Duration::from_millis(500);
@@ -43,6 +47,8 @@ pub(crate) struct Choice {
     pub(crate) name: Option<String>,
     /// The hash of the files that the function was defined with.
     pub(crate) hash: Option<String>,
+    /// The graph that a new function asks for.
+    pub(crate) bits: Option<Bits>,
     /// Whether the caller waits for a download, or wants an error that tells its progress.
     pub(crate) waits: bool,
     /// Replaces the model's usual pooling.
@@ -95,8 +101,8 @@ struct Loading {
 pub struct LocalModels {
     options: Options,
     sources: Sources,
-    /// By name and hash. Without a hash, the files that new functions get.
-    models: Mutex<HashMap<(String, Option<String>), Loading>>,
+    /// By name, and by the files that were asked for.
+    models: Mutex<HashMap<(String, Wanted), Loading>>,
 }
 
 impl fmt::Debug for LocalModels {
@@ -124,6 +130,7 @@ impl LocalModels {
                 dir: data_dir.join(&options.dir),
                 store: Arc::clone(store),
                 hub: Hub::new(options, variable),
+                optional_download_max: options.timeout,
                 pool: Arc::clone(pool),
                 budget: Arc::clone(budget),
             },
@@ -131,17 +138,74 @@ impl LocalModels {
         }
     }
 
-    /// Loads the chosen model. Fails unless the operator allows it, and files with the hash in the
-    /// function's definition are found.
+    /// Loads the model of an existing function. Fails unless the operator allows it, and files with the hash
+    /// in the function's definition are found.
     pub(crate) async fn get(self: &Arc<Self>, choice: &Choice) -> Result<Arc<Loaded>, Failure> {
         let name = self.options.local_name(choice.name.as_deref())?;
+        // Every definition records a hash. Without one, the files must at least not depend on the hub's state.
+        let hash = choice.hash.clone();
+        let wanted = hash.map_or(Wanted::Bits(Bits::ThirtyTwo), Wanted::Hash);
+        self.ready(name, wanted, choice.waits).await
+    }
+
+    /// Loads the model for a function that is being defined. It has the bits that the function asks for, or
+    /// else those that its field has had.
+    pub(crate) async fn choose(
+        self: &Arc<Self>,
+        choice: &Choice,
+        predecessors: &Predecessors<'_>,
+    ) -> Result<Arc<Loaded>, Failure> {
+        let name = self.options.local_name(choice.name.as_deref())?;
+        let ready = |wanted| self.ready(name, wanted, choice.waits);
+        if let Some(bits) = choice.bits {
+            if !Bits::of_model(name).contains(&bits) {
+                return Err(Failure::new(
+                    Code::Unsupported,
+                    format!(
+                        "{BITS}: only {DEFAULT_MODEL} runs with 8, and not {name}; leave the parameter out"
+                    ),
+                ));
+            }
+            let model = ready(Wanted::Bits(bits)).await?;
+            if choice.hash.as_ref().is_some_and(|it| *it != model.hash) {
+                return Err(Failure::invalid(format!(
+                    "{BITS}: model_hash names other files than {}; leave one of the two parameters out",
+                    bits.graph()
+                )));
+            }
+            return Ok(model);
+        }
+        let kept = predecessors.hash_of(name).filter(|_| has_8_bits(name));
+        if let Some(hash) = choice.hash.as_deref().or(kept) {
+            return ready(Wanted::Hash(hash.to_owned())).await;
+        }
+        let usual = ready(Wanted::Usual).await?;
+        if let Some(dropped) = predecessors.dropped
+            && dropped.contains("model_hash")
+            && !dropped.contains(&usual.hash)
+            && has_8_bits(name)
+            && let Ok(other) = ready(Wanted::Bits(Bits::ThirtyTwo)).await
+            && dropped.contains(&other.hash)
+        {
+            return Ok(other);
+        }
+        Ok(usual)
+    }
+
+    /// Begins to load a model unless that has begun, and waits for it.
+    async fn ready(
+        self: &Arc<Self>,
+        name: &str,
+        wanted: Wanted,
+        waits: bool,
+    ) -> Result<Arc<Loaded>, Failure> {
         let loading = self
             .models
             .lock()
-            .entry((name.clone(), choice.hash.clone()))
-            .or_insert_with(|| self.begin(name.clone(), choice.hash.clone()))
+            .entry((name.to_owned(), wanted.clone()))
+            .or_insert_with(|| self.begin(name.to_owned(), wanted.clone()))
             .clone();
-        let patience = if choice.waits {
+        let patience = if waits {
             self.options.wait_max
         } else {
             PROGRESS_EVERY
@@ -167,9 +231,9 @@ impl LocalModels {
                 .lock()
                 .retain(|_, it| !Arc::ptr_eq(&it.progress, &loading.progress));
         })?;
-        if choice.hash.is_none() {
+        if !matches!(wanted, Wanted::Hash(_)) {
             // The function that is being defined will ask for the same files by their hash.
-            let key = (name.clone(), Some(model.hash.clone()));
+            let key = (name.to_owned(), Wanted::Hash(model.hash.clone()));
             self.models.lock().entry(key).or_insert(loading);
         }
         Ok(model)
@@ -185,19 +249,16 @@ impl LocalModels {
         }
     }
 
-    fn begin(self: &Arc<Self>, name: String, hash: Option<String>) -> Loading {
+    fn begin(self: &Arc<Self>, name: String, wanted: Wanted) -> Loading {
         let progress = Arc::new(Progress::default());
         let task = tokio::spawn({
             let models = Arc::clone(self);
             let progress = Arc::clone(&progress);
             async move {
-                let loaded = models
-                    .load(&name, hash.as_deref(), &progress)
-                    .await
-                    .map_err(|it| {
-                        it.within(format_args!("local model {name}"))
-                            .caused_by(Cause::ModelUnavailable)
-                    });
+                let loaded = models.load(&name, &wanted, &progress).await.map_err(|it| {
+                    it.within(format_args!("local model {name}"))
+                        .caused_by(Cause::ModelUnavailable)
+                });
                 loaded.inspect_err(|error| tracing::warn!(%error, "a model can't be loaded"))
             }
         });
@@ -211,7 +272,7 @@ impl LocalModels {
 
     /// The model with this hash, if it is in memory already.
     fn loaded(&self, name: &str, hash: &str) -> Option<Arc<Loaded>> {
-        let key = (name.to_owned(), Some(hash.to_owned()));
+        let key = (name.to_owned(), Wanted::Hash(hash.to_owned()));
         let loading = self.models.lock().get(&key)?.result.clone();
         loading.now_or_never()?.ok()
     }
@@ -219,10 +280,10 @@ impl LocalModels {
     async fn load(
         &self,
         name: &str,
-        hash: Option<&str>,
+        wanted: &Wanted,
         progress: &Progress,
     ) -> Result<Arc<Loaded>, Failure> {
-        let (contents, mut memory) = self.sources.find(name, hash, progress).await?;
+        let (contents, mut memory) = self.sources.find(name, wanted, progress).await?;
         let bytes = contents.hashed.len() as u64;
         let hash = contents.hash.to_string();
         // A new function needs the optional files, which a model from the store may have come without.

@@ -10,7 +10,7 @@ use reqwest::{NoProxy, Proxy};
 use crate::{
     batches::{Limits, Outcome, PROBE, answer_all, first_refused},
     embedding::{ANY_DIM, EmbeddingModel, Protocol, Purpose},
-    local::{Choice, Loaded, LocalModels, definition},
+    local::{LocalModels, Predecessors, definition},
     options::{self, Options, check_address, not_configured},
     pace::{CALLS_MAX, Pace},
     protocol,
@@ -101,12 +101,10 @@ impl ModelServers {
         &self.options
     }
 
-    async fn local(&self, choice: &Choice) -> Result<Arc<Loaded>, Failure> {
+    fn local(&self) -> Result<&Arc<LocalModels>, Failure> {
         self.local
             .as_ref()
-            .ok_or_else(|| not_configured("models.local"))?
-            .get(choice)
-            .await
+            .ok_or_else(|| not_configured("models.local"))
     }
 
     /// Completes a new function that has a local model, so that every server gives the same vectors for it
@@ -118,10 +116,12 @@ impl ModelServers {
         &self,
         model: &EmbeddingModel,
         function: &mut FunctionSchema,
+        predecessors: &Predecessors<'_>,
     ) -> Result<(), Failure> {
         match &model.protocol {
             Protocol::Local(choice) => {
-                definition::complete(function, choice, &*self.local(choice).await?)
+                let loaded = self.local()?.choose(choice, predecessors).await?;
+                definition::complete(function, choice, &loaded)
             }
             Protocol::OpenAi { .. } | Protocol::Tei { .. } => Ok(()),
         }
@@ -138,6 +138,7 @@ impl ModelServers {
         pool: &CpuPool,
         function: &mut FunctionSchema,
         usual_provider: Option<&str>,
+        predecessors: &Predecessors<'_>,
     ) -> Result<u32, Failure> {
         let is_named = function.param("model_name").is_some();
         let configured = match (&self.openai, &self.tei_embedding) {
@@ -155,8 +156,8 @@ impl ModelServers {
                 .push(("wait".to_owned(), "false".to_owned()));
         }
         function.params.insert(0, ("provider".to_owned(), provider));
-        self.complete(&EmbeddingModel::without_field(function)?, function)
-            .await?;
+        let asked = EmbeddingModel::without_field(function)?;
+        self.complete(&asked, function, predecessors).await?;
         let model = EmbeddingModel::without_field(function)?;
         let dim = self.probe(pool, &model).await?;
         Ok(u32::try_from(dim).unwrap_or(u32::MAX))
@@ -275,7 +276,7 @@ impl ModelServers {
             Protocol::OpenAi { name, .. } => (&self.openai, "models.openai_url", name.as_str()),
             Protocol::Tei { .. } => (&self.tei_embedding, "models.tei_embedding_url", ""),
             Protocol::Local(choice) => {
-                let loaded = self.local(choice).await?;
+                let loaded = self.local()?.get(choice).await?;
                 let reading = choice.reading(loaded.config.usual);
                 let run = |batch| {
                     let loaded = Arc::clone(&loaded);

@@ -205,6 +205,9 @@ fn adapt_to_model(schema: &mut wire::CollectionSchema, cause: Option<Cause>, opt
 fn next_provider(tried: &str, cause: Option<Cause>, options: &Options) -> Option<&'static str> {
     match (tried, cause?) {
         _ if options.model_server.is_some() => None,
+        ("openai", Cause::ForeignParameter) if options.model_params.contains_key("bits") => {
+            Some("local")
+        }
         // A parameter of one provider is refused by the others before their settings matter.
         ("openai", Cause::ProviderNotConfigured | Cause::ForeignParameter)
             if options.model.is_none() =>

@@ -7,7 +7,7 @@ use super::{
     Choice, Loaded,
     config::{Reading, TOKENS_MAX},
 };
-use crate::embedding::{INGESTION_PROMPT, LOWER_CASE, SEARCH_PROMPT};
+use crate::embedding::{INGESTION_PROMPT, LOWER_CASE, SEARCH_PROMPT, is_recorded};
 
 /// How the part of a function's description begins that names what had to be guessed.
 const GUESSED: &str = "Guessed for the model:";
@@ -85,8 +85,8 @@ fn record(function: &mut FunctionSchema, model: &Loaded, reading: Reading) {
     let usual = model.config.usual;
     let pooling = (reading.pooling != usual.pooling).then(|| reading.pooling.to_string());
     let tokens = (reading.tokens != usual.tokens).then(|| reading.tokens.to_string());
+    function.params.retain(|(key, _)| is_recorded(key));
     for (key, value) in [
-        ("wait", None),
         ("model_name", Some(model.name.clone())),
         ("model_hash", Some(model.hash.clone())),
         ("pooling", pooling),

@@ -12,29 +12,20 @@ use holdfast_runtime::Backoff;
 use holdfast_storage::Digest;
 use tokio::{fs, io::AsyncWriteExt};
 
-use super::hub::{Hub, Repository};
+use super::{
+    bits::Bits,
+    hub::{Hub, Repository},
+};
 use crate::retry::{PAUSE_MAX, PAUSE_MIN};
 
-/// The file with the graph and its weights.
-pub(super) const GRAPH: &str = "onnx/model.onnx";
 /// The file with the weights of a graph that is too large to have them.
 pub(super) const WEIGHTS: &str = "onnx/model.onnx_data";
 /// How a graph names [`WEIGHTS`].
 pub(super) const WEIGHTS_IN_GRAPH: &str = "model.onnx_data";
-/// The paths of a model's files, as sentence-transformers names them, and whether each is required.
-const FILES: [(&str, bool); 7] = [
-    ("tokenizer.json", true),
-    ("1_Pooling/config.json", false),
-    ("sentence_bert_config.json", false),
-    ("modules.json", false),
-    (GRAPH, true),
-    ("tokenizer_config.json", false),
-    ("config_sentence_transformers.json", false),
-];
-/// Collections store a hash of this many of the first [`FILES`], so those and their order must not change.
+/// Collections store a hash of this many of the first [`files`], so those and their order must not change.
 const HASHED: usize = 5;
-/// The file in which a download records the commit that it has fetched.
-const COMMIT: &str = "commit.txt";
+/// The file in which a download records the commit that it has fetched. It is empty if the hub names none.
+pub(super) const COMMIT: &str = "commit.txt";
 /// The maximum size of a file. A model is one object, and a bucket takes 5 GiB in one request.
 const FILE_BYTES_MAX: u64 = 4 << 30;
 /// How often the download of a file is begun if the hub or the connection fails.
@@ -43,6 +34,19 @@ const ATTEMPTS_MAX: u32 = 5;
 const PARTIAL_PREFIX: &str = ".download-";
 /// The file beside those folders on which every running download holds a shared lock.
 const LOCK: &str = ".lock";
+
+/// The paths of a model's files, as sentence-transformers names them, and whether each is required.
+fn files(bits: Bits) -> [(&'static str, bool); 7] {
+    [
+        ("tokenizer.json", true),
+        ("1_Pooling/config.json", false),
+        ("sentence_bert_config.json", false),
+        ("modules.json", false),
+        (bits.graph(), true),
+        ("tokenizer_config.json", false),
+        ("config_sentence_transformers.json", false),
+    ]
+}
 
 /// How far the download of the graph or its weights is, in bytes. The other files are small.
 #[derive(Debug, Default)]
@@ -120,7 +124,7 @@ fn split(mut joined: &[u8]) -> Option<Vec<Vec<u8>>> {
 }
 
 /// Reads and hashes a model's files.
-pub(super) fn read(folder: &Path) -> Result<Contents, String> {
+pub(super) fn read(folder: &Path, bits: Bits) -> Result<Contents, String> {
     let append = |joined: &mut Vec<u8>, files: &[(&str, bool)]| {
         for (name, is_required) in files {
             let content = match std::fs::read(folder.join(name)) {
@@ -134,14 +138,14 @@ pub(super) fn read(folder: &Path) -> Result<Contents, String> {
         Ok(())
     };
     let mut hashed = Vec::new();
-    append(&mut hashed, &FILES[..HASHED])?;
+    append(&mut hashed, &files(bits)[..HASHED])?;
     // A file that the graph does not use must not change the hash.
     let name = WEIGHTS_IN_GRAPH.as_bytes();
     if folder.join(WEIGHTS).exists() && hashed.windows(name.len()).any(|it| it == name) {
         append(&mut hashed, &[(WEIGHTS, true)])?;
     }
     let mut others = Vec::new();
-    append(&mut others, &FILES[HASHED..])?;
+    append(&mut others, &files(bits)[HASHED..])?;
     Ok(Contents {
         hash: Digest::of(&hashed),
         hashed: hashed.into(),
@@ -154,6 +158,7 @@ pub(super) fn read(folder: &Path) -> Result<Contents, String> {
 pub(super) async fn download(
     hub: &Hub,
     model: &str,
+    bits: Bits,
     folder: &Path,
     progress: &Progress,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
@@ -165,7 +170,8 @@ pub(super) async fn download(
         .prefix(PARTIAL_PREFIX)
         .tempdir_in(parent)?;
     let mut repository = hub.repository(model)?;
-    for (name, is_required) in FILES.into_iter().chain([(WEIGHTS, false)]) {
+    let weights = (bits == Bits::ThirtyTwo).then_some((WEIGHTS, false));
+    for (name, is_required) in files(bits).into_iter().chain(weights) {
         let path = partial.path().join(name);
         let mut pauses = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         let mut attempts = 1;
@@ -183,9 +189,8 @@ pub(super) async fn download(
             return Err(format!("the hub has no {name} for it").into());
         }
     }
-    if let Some(commit) = repository.commit() {
-        fs::write(partial.path().join(COMMIT), format!("{commit}\n")).await?;
-    }
+    let commit = repository.commit().map(|it| format!("{it}\n"));
+    fs::write(partial.path().join(COMMIT), commit.unwrap_or_default()).await?;
     match fs::rename(partial.path(), folder).await {
         // Another process that shares the folder was faster.
         Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => Ok(()),
@@ -215,7 +220,7 @@ async fn download_file(
         file.write_all(&chunk).await?;
         // If the connection breaks, no write may be left that could reach the file of the next attempt.
         file.flush().await?;
-        if [GRAPH, WEIGHTS].contains(&name) {
+        if name.starts_with("onnx/") {
             progress.total.store(total.max(received), Relaxed);
             progress.received.store(received, Relaxed);
         }

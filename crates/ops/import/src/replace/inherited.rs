@@ -131,6 +131,10 @@ impl Replaced<'_> {
             let mut params = function.params.clone();
             if is_embedding {
                 params.retain(|it| !options.model_params.contains_key(&it.key));
+                // Other bits are other files.
+                params.retain(|it| {
+                    it.key != "model_hash" || !options.model_params.contains_key("bits")
+                });
                 params.extend(options.model_params.iter().map(|(key, it)| pair(key, it)));
             } else if options.analyzer.is_none() {
                 self.pass_on_analyzer(function, input, new);

@@ -159,8 +159,13 @@ async fn create_with(
         database,
         collection,
     } = &create.name;
-    let exists = proxy.snapshot().resolve(database, collection).is_ok();
-    embedding::check(proxy, &mut create.schema, calls && !exists).await?;
+    let existing = proxy
+        .snapshot()
+        .resolve(database, collection)
+        .ok()
+        .map(|it| Arc::clone(&it.schema));
+    let calls = calls && existing.is_none();
+    embedding::check(proxy, &mut create.schema, existing.as_deref(), calls).await?;
     proxy.coordinator.create_collection(create).await?;
     Ok(status::ok())
 }

@@ -154,7 +154,7 @@ async fn check_model(
     function: &mut FunctionSchema,
 ) -> Result<(), Failure> {
     let calls = !meta.properties.is_on(NO_FUNCTION_CHECK);
-    embedding::check_function(proxy, &meta.schema, function, calls).await
+    embedding::check_function(proxy, &meta.schema, Some(&meta.schema), function, calls).await
 }
 
 fn given(function: Option<wire::FunctionSchema>) -> Result<wire::FunctionSchema, Failure> {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_meta::{CollectionMeta, Job, JobState};
+use holdfast_models::{Predecessors, is_recorded};
 use holdfast_node_api::coordinator::{FunctionChange, ShadowStep};
 use holdfast_proto::admin::{ChangeModelRequest, FieldModel, ModelJob, ModelStatus};
 use holdfast_types::{
@@ -105,9 +106,10 @@ impl Proxy {
             params: params.clone(),
         };
         let provider = present.and_then(|it| it.param("provider"));
+        let predecessors = Predecessors::of(schema, &live);
         let dim = match self
             .models
-            .define(&self.pool, &mut function, provider)
+            .define(&self.pool, &mut function, provider, &predecessors)
             .await
         {
             Ok(dim) => dim,
@@ -238,7 +240,7 @@ fn with_params(
     let mut changed = present.clone();
     for (key, value) in given {
         // A parameter that decides the vectors is the same already, even if it is spelled in another way.
-        let is_fixed = decides_vectors(key) || key.eq_ignore_ascii_case("wait");
+        let is_fixed = decides_vectors(key) || !is_recorded(key);
         if !is_fixed && changed.param(key) != Some(value.as_str()) {
             changed
                 .params

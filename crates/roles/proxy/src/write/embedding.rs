@@ -12,7 +12,9 @@ use std::{
 
 use arrow_array::{Array, ArrayRef, FixedSizeListArray, Float32Array, cast::AsArray};
 use arrow_schema::DataType as Arrow;
-use holdfast_models::{EmbeddingModel, Outcome, Patience, Purpose, RefusedTexts, for_client};
+use holdfast_models::{
+    EmbeddingModel, Outcome, Patience, Predecessors, Purpose, RefusedTexts, for_client,
+};
 use holdfast_proto::field_data::absent_column;
 use holdfast_runtime::{MemoryKind, Reservation};
 use holdfast_types::{
@@ -117,13 +119,15 @@ impl Paid {
 
 /// Asks the model of each function for a vector, so that wrong parameters and dimensions are noticed
 /// before there is a row. Without `calls`, only the parameters are checked. A function with a
-/// local model always gets the name and the hash of that model.
+/// local model always gets the name and the hash of that model. `existing` is the schema that the collection
+/// has so far.
 ///
 /// # Errors
 /// Those of the model server; `InvalidArgument` and `Unsupported`, with the function.
 pub(crate) async fn check(
     proxy: &Proxy,
     schema: &mut CollectionSchema,
+    existing: Option<&CollectionSchema>,
     calls: bool,
 ) -> Result<(), Failure> {
     let mut functions = schema.functions.clone();
@@ -131,7 +135,7 @@ pub(crate) async fn check(
         .iter_mut()
         .filter(|it| it.kind == FunctionKind::TextEmbedding)
     {
-        check_function(proxy, schema, function, calls).await?;
+        check_function(proxy, schema, existing, function, calls).await?;
     }
     schema.functions = functions;
     Ok(())
@@ -144,11 +148,15 @@ pub(crate) async fn check(
 pub(crate) async fn check_function(
     proxy: &Proxy,
     schema: &CollectionSchema,
+    existing: Option<&CollectionSchema>,
     function: &mut FunctionSchema,
     calls: bool,
 ) -> Result<(), Failure> {
     let asked = model(schema, function)?;
-    let completed = proxy.models.complete(&asked, function).await;
+    let output = existing.zip(schema.field_by_id(function.output));
+    let predecessors = output.map(|(existing, field)| Predecessors::of(existing, &field.name));
+    let predecessors = predecessors.unwrap_or_default();
+    let completed = proxy.models.complete(&asked, function, &predecessors).await;
     completed.map_err(|failure| within(function, failure))?;
     let model = model(schema, function)?;
     if calls {
