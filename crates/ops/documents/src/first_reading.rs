@@ -20,7 +20,11 @@ pub(crate) fn read(reader: &Reader, bytes: &[u8], format: Format) -> anyhow::Res
     let mut empty_pages = 0;
     match format {
         Format::Text => outline.add(&decode(bytes, reader.encoding)?),
-        Format::Markdown => markdown::read(&decode(bytes, reader.encoding)?, &mut outline),
+        Format::Markdown => {
+            let text = decode(bytes, reader.encoding)?;
+            crate::markdown::check_cells(&text)?;
+            markdown::read(&text, &mut outline);
+        }
         Format::Html => {
             let encoding = html::declared_encoding(bytes).or(reader.encoding);
             html::read(&decode(bytes, encoding)?, &mut outline);

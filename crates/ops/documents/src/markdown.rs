@@ -43,10 +43,7 @@ pub(crate) fn read(text: &str, dialect: Dialect, outline: &mut Outline) -> anyho
         Dialect::GitHub => (Cow::Borrowed(text), 0),
         Dialect::Mdx => (Cow::Owned(mdx::to_markdown(text)), INDENTATIONS_MAX),
     };
-    ensure!(
-        cells(&text) <= CELLS_MAX,
-        "its tables have more than {CELLS_MAX} cells: divide it"
-    );
+    check_cells(&text)?;
     let mut rendered = String::new();
     render(&text, indentations, &mut rendered);
     ensure!(
@@ -60,6 +57,15 @@ pub(crate) fn read(text: &str, dialect: Dialect, outline: &mut Outline) -> anyho
 /// Whether a tag of this name is HTML that Markdown files use.
 pub(crate) fn is_element(name: &str) -> bool {
     is_listed(name, ELEMENTS)
+}
+
+/// Refuses a text whose tables would take the parser too much memory.
+pub(crate) fn check_cells(text: &str) -> anyhow::Result<()> {
+    ensure!(
+        cells(text) <= CELLS_MAX,
+        "its tables have more than {CELLS_MAX} cells: divide it"
+    );
+    Ok(())
 }
 
 /// At least as many cells as the tables of a text have. The parser fills each short row with empty ones,

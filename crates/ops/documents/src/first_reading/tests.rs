@@ -29,3 +29,11 @@ fn passages_stay_as_they_were() {
 fn a_later_format_is_read_by_a_later_reading() {
     check(Format::Rst, "T\n=\nText", &["[T] Text"]);
 }
+
+#[test]
+fn a_small_file_with_very_many_cells_is_refused() {
+    let rows = "a\n".repeat(1_000);
+    let table = format!("{}\n{}\n{rows}", "|a".repeat(500), "|-".repeat(500));
+    let read = read_with(Reading::First, 32, Format::Markdown, table.as_bytes());
+    assert!(read.unwrap_err().to_string().contains("500000 cells"));
+}
