@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import TypeVar
 
 import numpy as np
-from peers import PEERS, RECALL_MAX
+from peers import PEERS
 from searches import TURN, Application, Params, Point, Searcher, fresh, in_turns
 from stored import COLLECTION, Stored
 from workloads import FILTERS, KINDS, OWN, Workload
@@ -19,6 +19,8 @@ T = TypeVar("T")
 DEFAULT_TARGET = 0.98
 #: The plot has these targets besides those of `--targets`.
 PLOTTED_TARGETS = (0.9, 0.99)
+#: Fixed efforts are doubled until they reach this recall.
+SWEPT_RECALL = 0.992
 #: The property with which a collection never searches with less effort than at the start.
 CAUTIOUS = {"search.lower_effort": "false"}
 #: The server has this many queries to find its effort, and this many to recover from a change.
@@ -267,7 +269,7 @@ def _sweep(application: Application, stored: Stored) -> list[tuple[Params, float
     for params in _efforts(stored):
         (point,) = in_turns({"": application.searcher(own, params)}, np.arange(len(own.queries)))
         efforts.append((params, point.recall))
-        if point.recall >= max(RECALL_MAX, *stored.options.targets):
+        if point.recall >= max(SWEPT_RECALL, *stored.options.targets):
             break
     return efforts
 

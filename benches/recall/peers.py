@@ -23,7 +23,7 @@ from stored import Stored
 from workloads import OWN, faiss_metric
 
 #: Efforts are raised until they reach this recall.
-RECALL_MAX = 0.992
+RECALL_MAX = 0.999
 #: Each effort that is tried is so many times the one before.
 GROWTH = 1.5
 #: The widest beam that is tried.
@@ -100,7 +100,7 @@ class Peer(abc.ABC):
                 (point,) = in_turns({"": self.searcher((effort, rescored))}, numbers)
                 tried.append((point.ms, effort, rescored, point.recall))
                 # What is still missed is then lost by the codes, or can't be reached.
-                is_stuck = effort > 4 * self._limit and point.recall - before < 0.0005
+                is_stuck = effort > 4 * self._limit and point.recall - before < 0.0001
                 if point.recall >= RECALL_MAX or effort == most or is_stuck:
                     break
                 effort, before = min(math.ceil(effort * GROWTH), most), point.recall

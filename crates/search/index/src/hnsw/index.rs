@@ -466,7 +466,7 @@ impl HnswIndex {
             Wanted::Hits(within, read_ahead) => (within, read_ahead),
             Wanted::Estimates(_) | Wanted::Beam => (&DistanceRange::ALL, None),
         };
-        let (ef, target) = match tuning.effort_for(query, effort) {
+        let (ef, target) = match tuning.effort_for(query, self.equivalent_effort(effort)) {
             HnswEffort::Beam(ef) => (tuning.width(k, ef), None),
             HnswEffort::Recall(target) if within.from == Bound::Unbounded => (k, Some(target)),
             HnswEffort::Recall(target) => {

@@ -23,13 +23,19 @@ const QUERIES_MAX: usize = 100_000;
 #[derive(Debug)]
 pub(super) struct Graph {
     stored: Arc<HnswIndex>,
-    /// The same graph with derived blocks, and the loan of their memory.
-    derived: Arc<Mutex<Option<(Arc<HnswIndex>, SpareMemory)>>>,
+    derived: Arc<Mutex<Option<Derived>>>,
     may_derive: AtomicBool,
     /// The queries that have gone without blocks since the last attempt to derive them.
     queries: AtomicUsize,
     /// The number of `queries` at which the next attempt is due.
     queries_due: AtomicUsize,
+}
+
+/// The same graph with derived blocks.
+#[derive(Debug)]
+struct Derived {
+    index: Arc<HnswIndex>,
+    _loan: SpareMemory,
 }
 
 impl Graph {
@@ -51,8 +57,8 @@ impl Graph {
     /// The graph that one query of a search walks.
     pub(super) fn for_query(&self, spec: &SearchSpec) -> Arc<HnswIndex> {
         if self.may_derive.load(Relaxed) && !spec.params.is_repeatable {
-            if let Some((derived, _)) = &*self.derived.lock() {
-                return Arc::clone(derived);
+            if let Some(derived) = &*self.derived.lock() {
+                return Arc::clone(&derived.index);
             }
             self.queries.fetch_add(1, Relaxed);
         }
@@ -101,7 +107,10 @@ impl Graph {
         // The lock makes a recall wait until there is something to free.
         let mut place = self.derived.lock();
         let loan = cancel.borrow_memory(bytes.kept, recall);
-        *place = loan.map(|loan| (Arc::new(derived), loan));
+        *place = loan.map(|loan| Derived {
+            index: Arc::new(derived),
+            _loan: loan,
+        });
         Ok(())
     }
 }

@@ -4,10 +4,16 @@ use std::sync::Arc;
 
 use super::HnswIndex;
 use crate::{
-    hnsw::blocks::NeighbourCodes,
+    hnsw::{blocks::NeighbourCodes, target::HnswEffort},
     search::{Cancel, Cancelled},
     vectors::VectorData,
 };
+
+/// A walk over derived blocks finds as much with this share of the calibrated effort as a walk over links
+/// does with all of it, because blocks also have the links that lead to a node.
+const EFFORT_SHARE: f32 = 0.5;
+/// The advantage of blocks grows as beams get narrower, so a lowered effort is raised to this power.
+const EFFORT_EXPONENT: f32 = 1.1;
 
 /// The memory for the derived blocks of an index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,5 +59,14 @@ impl HnswIndex {
             ..self.clone()
         });
         Ok(derived.filter(|index| index.tuning(data, &drop).blocks_serve))
+    }
+
+    /// The effort with which this index has the recall that its file has with `effort`. Rules are
+    /// calibrated without derived blocks, and an effort that was learnt must hold when they come or go.
+    pub(super) fn equivalent_effort(&self, mut effort: HnswEffort) -> HnswEffort {
+        if let (HnswEffort::Recall(target), Some(_)) = (&mut effort, self.records()) {
+            target.effort = EFFORT_SHARE * target.effort.powf(EFFORT_EXPONENT);
+        }
+        effort
     }
 }

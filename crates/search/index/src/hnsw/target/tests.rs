@@ -41,9 +41,22 @@ impl Clusters {
     /// The share of the hits within the bound that walks find, and their distances. `bound` gets the
     /// distances of the exact hits.
     fn walk(&self, allow: AllowedRows<'_>, bound: fn(&[f32]) -> f32) -> (f32, u64) {
+        self.walk_with(1.0, allow, bound)
+    }
+
+    /// Like [`Self::walk`], with this share of the calibrated effort.
+    fn walk_with(
+        &self,
+        effort: f32,
+        allow: AllowedRows<'_>,
+        bound: fn(&[f32]) -> f32,
+    ) -> (f32, u64) {
         let (data, queries) = self.values.split_at(ROWS * DIM);
         let data = &VectorData::F32 { dim: DIM, data };
-        let effort = HnswEffort::Recall(RecallTarget::new(0.98, K));
+        let effort = HnswEffort::Recall(RecallTarget {
+            effort,
+            ..RecallTarget::new(0.98, K)
+        });
         let cancel = &Cancel::new();
         let (mut found, mut wanted, mut distances) = (0, 0, 0);
         for query in queries.chunks(DIM) {
@@ -105,11 +118,15 @@ fn derived_blocks_reach_the_target_with_the_calibration_of_the_file() {
             dim: DIM,
             data: &clusters.values[..ROWS * DIM],
         };
+        let lowered = |it: &Clusters| it.walk_with(0.25, AllowedRows::All, |_| f32::INFINITY).0;
+        let by_links = lowered(&clusters);
         let derived = clusters.index.with_derived_blocks(data, &Cancel::new());
         clusters.index = derived.unwrap().unwrap();
         let effort = HnswEffort::Recall(RecallTarget::new(0.98, K));
         let method = clusters.index.choose(K, effort, None).method;
         assert_eq!(method, SearchMethod::RankedWalk);
+        let by_blocks = lowered(&clusters);
+        assert!(by_blocks >= by_links - 0.01, "{by_blocks} and {by_links}");
         filters(|allow| {
             let (recall, _) = clusters.walk(allow, |_| f32::INFINITY);
             assert!(recall >= 0.98, "{recall}");
