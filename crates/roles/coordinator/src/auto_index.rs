@@ -110,7 +110,7 @@ impl CoordinatorService {
     ) -> Rebuilds {
         let (choices, mut reason) = self.choose(meta, manifests);
         let refined = self.refined_shards(meta, manifests, &choices).await;
-        if !refined.is_empty() {
+        if !refined.is_empty() && choices.iter().all(|it| it.tier == Tier::Graph) {
             reason = "the collection is searched, and its rows rest".to_owned();
         }
         let gets_denser = |it: &Choice| {

@@ -32,11 +32,11 @@ const NODES_AHEAD: usize = 4;
 /// This many words of a node are prefetched when it is chosen, and the others after some work. A
 /// processor stalls if it is asked for many more cache lines at once.
 const FIRST_WORDS: usize = 256;
-/// A walk also ends after this many blocks for each slot of its beam, and [`APPROACH_BLOCKS`] more. Where
+/// A walk also ends after this many nodes for each slot of its beam, and [`APPROACH_NODES`] more. Where
 /// estimates are poor, very many seem to be within the beam, and the walk would cost more than its price.
-const BLOCKS_PER_SLOT: usize = 3;
-/// The way from the entry to the query seldom takes more blocks than this.
-const APPROACH_BLOCKS: usize = 64;
+const NODES_PER_SLOT: usize = 3;
+/// The way from the entry to the query seldom takes more nodes than this.
+const APPROACH_NODES: usize = 64;
 /// The key of a slot that has been taken.
 const TAKEN: i32 = i32::MAX;
 
@@ -49,6 +49,8 @@ pub(super) struct RankedWalk<'a, D> {
     visited: Visited,
     /// The chosen nodes that have not been expanded. Their memory is on its way.
     waiting: VecDeque<u32>,
+    /// Number of nodes that have been expanded.
+    expanded: usize,
     /// The nodes of each block so far, and the [keys](key_of) of their estimates.
     estimated: Vec<(&'a [u32; ROWS], [i32; ROWS])>,
     /// The smallest key of each block in the upper half, and the block's number in the lower one.
@@ -87,6 +89,7 @@ impl<'a, D: NodeDistance> RankedWalk<'a, D> {
             distance,
             visited,
             waiting,
+            expanded: 0,
             estimated: Vec::with_capacity(128),
             nearest: BinaryHeap::with_capacity(128),
         }
@@ -108,14 +111,14 @@ impl<'a, D: NodeDistance> RankedWalk<'a, D> {
     #[inline(always)]
     fn expand_all(&mut self, beam: &mut Beam, cancel: &Cancel) -> Result<(), Cancelled> {
         let blocks = self.blocks;
-        let blocks_max = APPROACH_BLOCKS + BLOCKS_PER_SLOT * beam.pool.width();
+        let nodes_max = APPROACH_NODES + NODES_PER_SLOT * beam.pool.width();
         let mut estimates = [0.0; ROWS];
         loop {
             cancel.check()?;
             let cutoff = beam.pool.farthest() * self.query.scale;
             let mut unfetched: &[u32] = &[];
             while self.waiting.len() <= NODES_AHEAD
-                && self.estimated.len() < blocks_max
+                && self.expanded < nodes_max
                 && let Some(node) = self.choose(key_of(cutoff, 0))
             {
                 self.waiting.push_back(node);
@@ -131,6 +134,7 @@ impl<'a, D: NodeDistance> RankedWalk<'a, D> {
             let Some(node) = self.waiting.pop_front() else {
                 return Ok(());
             };
+            self.expanded += 1;
             let distance = self.distance.distance(node);
             beam.offer(Candidate { distance, node });
             for block in blocks.of(node).chunks_exact(blocks.stride) {
