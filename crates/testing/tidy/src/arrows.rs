@@ -115,6 +115,8 @@ pub const ARROWS: &[(&str, &str)] = &[
     ("rest", "types runtime proto"),
     ("testkit", "types expr index segment runtime proto meta wal storage node-api members \
         routing scan stream-node query-node worker"),
+    // Parses outside input, and is fuzzed.
+    ("documents", "os"),
     // Fuzz targets for code that parses untrusted bytes.
     ("fuzz", "crypto geometry spatial types disk journal wal-protocol expr index text segment proto meta wal storage \
         node-rpc log-node row-files documents runtime"),
@@ -130,8 +132,6 @@ pub const ARROWS: &[(&str, &str)] = &[
     // A client of the public API, which must work with servers that are not Holdfast.
     ("client", "types proto"),
     ("copy", "proto client types"),
-    // Parses outside input, and is fuzzed.
-    ("documents", "os"),
     // Runs in the command and in the server, so it may only be a client.
     ("import", "types runtime proto row-files client copy documents os"),
     ("admin", "*"),
