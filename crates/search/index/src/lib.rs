@@ -65,9 +65,7 @@ pub use hnsw::{
 pub use ivf::{IvfIndex, IvfParams, IvfSearch, build_ivf, calibrate_ivf};
 pub use kernel::with_wide_vectors;
 pub use max_sim::ListQuery;
-pub use method::{
-    Choice, Forced, ScanShape, flat_codes_nanos, is_too_small_for_index, lists_nanos,
-};
+pub use method::{Choice, Forced, ScanShape, flat_codes_cost, is_too_small_for_index, lists_nanos};
 pub use ranges::{FileBlock, MissingBlocks, RangedFile, ReadError, read_unverified};
 pub use rtree::{RTreeIndex, build_rtree};
 pub use scalar::{RowLists, ScalarIndex, ScalarIndexKind, build_scalar};

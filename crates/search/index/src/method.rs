@@ -138,11 +138,11 @@ pub fn lists_nanos(dim: usize, lists: usize, rows: usize, limit: usize) -> u64 {
     (SIGN_QUERY.at(dim) + estimates + rescored) as u64
 }
 
-/// The time of an exact scan that rules out most of `rows` rows by [their codes](crate::FlatCodes), in
-/// nanoseconds.
+/// The cost of an exact scan that rules out most of `rows` rows by [their codes](crate::FlatCodes), as the
+/// number of vectors that a scan without codes compares in the same time.
 #[must_use]
-pub fn flat_codes_nanos(dim: usize, rows: usize) -> u64 {
-    (CODE_QUERY.at(dim) + rows as f64 * CODE.at(dim)) as u64
+pub fn flat_codes_cost(dim: usize, rows: usize) -> usize {
+    ((CODE_QUERY.at(dim) + rows as f64 * CODE.at(dim)) / VECTOR.at(dim)) as usize
 }
 
 /// All that decides how rows without an index are scanned.

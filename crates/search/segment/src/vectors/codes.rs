@@ -1,7 +1,7 @@
 //! The 8-bit codes that speed up exact searches of a column of vectors. They are built once the
 //! column is scanned often, so rows that are only loaded, flushed and indexed never pay for them.
 
-use holdfast_index::{Cancel, FlatCodes, flat_codes_nanos};
+use holdfast_index::{Cancel, FlatCodes, flat_codes_cost};
 
 use super::VectorColumn;
 use crate::{SearchSpec, built_on_use::BuiltOnUse};
@@ -52,7 +52,7 @@ impl LazyCodes {
         } else if self.is_build_due(column) {
             SCANS_BEFORE * column.positions()
         } else {
-            let by_codes = || column.compared_in(flat_codes_nanos(column.dim, passing));
+            let by_codes = || flat_codes_cost(column.dim, passing);
             self.of_metric(spec).map_or(passing, |_| by_codes())
         }
     }

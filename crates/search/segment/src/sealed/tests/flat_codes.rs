@@ -81,7 +81,7 @@ fn codes_wait_for_many_scans_and_spare_memory_and_end_when_the_indexes_change() 
     let costs = costs_of_searches(12);
     let builds = costs.iter().filter(|cost| **cost > 3 * without_codes);
     assert_eq!(builds.count(), 1, "{costs:?}");
-    assert!(costs[11] < without_codes, "{costs:?}");
+    assert!(costs[11] < 2 * without_codes / 3, "{costs:?}");
     assert!(memory.used.load(Relaxed) > 0);
 
     let _changed = segment.without_index(IndexId(1));
