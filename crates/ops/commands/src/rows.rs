@@ -33,7 +33,7 @@ use crate::{
 
 /// Longer values are cut in a table, unless --fields names them.
 const CELL_CHARS_MAX: usize = 120;
-/// The same for hits that are shown as paragraphs.
+/// Longer values are cut in a hit that is shown as a paragraph, unless --fields names them.
 const PARAGRAPH_CHARS_MAX: usize = 360;
 
 #[derive(Debug, Args)]

@@ -23,9 +23,9 @@ const HASHED_BYTES: usize = 32;
 /// What the end of a line means in a document.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lines {
-    /// It ends an item, a row or a line of code.
+    /// A line break ends an item, a row or a line of code.
     Meant,
-    /// It may be in the middle of a sentence.
+    /// A line break may be in the middle of a sentence.
     Wrapped,
 }
 

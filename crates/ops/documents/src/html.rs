@@ -79,9 +79,9 @@ fn title(root: NodeRef<'_, Node>) -> Option<String> {
 /// What a table is for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Table {
-    /// Its rows become lines.
+    /// A table of values, whose rows become lines.
     Data,
-    /// Its cells are read as paragraphs.
+    /// A table that arranges the page, whose cells are read as paragraphs.
     Layout,
 }
 

@@ -52,7 +52,7 @@ pub(crate) const PAGE: &str = "page";
 pub(crate) const TEXT: &str = "text";
 const HEADING: &str = "heading";
 const POSITION: &str = "position";
-/// All columns of passages.
+/// The columns of the row that an import makes from a passage.
 pub(crate) const COLUMNS: [&str; 5] = [PATH, HEADING, PAGE, POSITION, TEXT];
 
 /// How many tokens the default model reads.

@@ -27,11 +27,11 @@ pub(super) type Found = (Contents, Reservation);
 /// Which files of a model are looked for.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Wanted {
-    /// Those that a new function gets if it asks for nothing.
+    /// The files that a new function gets if it asks for nothing.
     Usual,
-    /// Those that a new function gets if it asks for these bits.
+    /// The files that a new function gets if it asks for these bits.
     Bits(Bits),
-    /// Those of an existing function.
+    /// The files whose hash an existing function has recorded.
     Hash(String),
 }
 

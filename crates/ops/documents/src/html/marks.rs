@@ -57,15 +57,15 @@ const HIDDEN_CLASSES: [&str; 6] = [
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mark {
     None,
-    /// It has the page's main content.
+    /// The element has the page's main content.
     Main,
     /// A reader of the page does not see it as text.
     Hidden,
-    /// It is declared to be navigation.
+    /// The element is declared to be navigation.
     Navigation,
-    /// It is named like the bar at the top or the bottom of every page.
+    /// The element is named like the bar at the top or the bottom of every page.
     Bar,
-    /// It is named like navigation.
+    /// The element is named like navigation.
     Suspect,
     /// A table that only arranges the page.
     Layout,

@@ -37,7 +37,7 @@ pub(super) fn hashes(class: &Class, spec: &SearchSpec) -> Vec<u64> {
     spec.queries.iter().map(hash).collect()
 }
 
-/// One answer to a query.
+/// What a proxy remembers about the first page that it has returned for a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct FirstPage {
     /// One of [`hashes`].
