@@ -143,6 +143,10 @@ pub(crate) struct ImportFlags {
     /// The metric of dense vectors: COSINE, which is the default, IP or L2.
     #[arg(long)]
     metric: Option<String>,
+    /// Store the float vectors of a new collection in 16 bits, which halves their size. Reads then return
+    /// rounded values.
+    #[arg(long)]
+    float16: bool,
     /// The separator of CSV files, if it is not a comma, semicolon, tab or bar.
     #[arg(long, value_name = "CHARACTER")]
     separator: Option<String>,
@@ -283,6 +287,7 @@ fn import(
         rename: flags.rename.into_iter().collect(),
         exclude: flags.exclude,
         metric: flags.metric,
+        float16: flags.float16,
         separator: flags.separator,
         header_line: flags.header_line,
         null: flags.null,

@@ -8,10 +8,13 @@ import shutil
 from contextlib import closing
 
 import pytest
+import rounded
+from backups import Operator
 from expect import UNSUPPORTED, refused
 from format_level import finish, status
 from pymilvus import DataType, MilvusClient
 from released import unpack
+from rest_client import Rest
 from server import run_holdfast, wait_until
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(240)]
@@ -94,6 +97,31 @@ def test_released_data_are_at_level_5_until_the_upgrade_is_finished(start_server
         client.load_collection("new")
         assert [row["id"] for row in client.query("new", "id > 0", consistency_level="Strong")] == [1, 2]
         create(client, "scripts", tokenizer="multilingual")
+
+
+def test_vectors_in_16_bits_wait_for_level_6(start_server, tmp_path):
+    newer = start_server(name="newer")
+    with closing(MilvusClient(newer.uri)) as client:
+        rounded.create(client, "c")
+        client.insert("c", rounded.rows_of(range(3)))
+    Operator(newer, tmp_path / "backups").create("b")
+    server = start_server(data_dir=unpack("standalone-51a94f4e", tmp_path / "data"))
+    operator, remedy = Operator(server, tmp_path / "backups"), "`stored_as` = `float16`: run `holdfast upgrade finish`"
+    assert any("stored_as" in feature for feature in status(server)["waiting"])
+    params = {"dim": 2, "stored_as": "float16"}
+    added = {"fieldName": "added", "dataType": "FloatVector", "nullable": True, "elementTypeParams": params}
+    with closing(MilvusClient(server.uri)) as client, closing(Rest(server.uri)) as rest:
+        with refused(UNSUPPORTED, f"field v: .*{remedy}"):
+            rounded.create(client, "new")
+        create(client, "new")
+        assert remedy in rest.refused("collections/fields/add", collectionName="new", schema=added)[1]
+        with pytest.raises(RuntimeError, match=remedy):
+            operator.restore("collection c", "b")
+        finish(server)
+        rest("collections/fields/add", collectionName="new", schema=added)
+        operator.restore("collection c", "b")
+        client.load_collection("c")
+        rounded.check_collection(client, "c", range(3))
 
 
 def test_only_administrators_may_finish_and_the_audit_log_has_it(start_server, tmp_path):

@@ -1,8 +1,8 @@
 //! Vector elements as bytes: little-endian, finite and in range. Error messages are the end of a
 //! sentence; the caller prepends the path.
 
-use half::{bf16, f16};
-use holdfast_types::limits::MAX_SPARSE_ENTRIES;
+use half::{bf16, f16, slice::HalfFloatSliceExt};
+use holdfast_types::{limits::MAX_SPARSE_ENTRIES, stored_as::STORED_AS};
 
 /// Size of one (u32 index, f32 value) pair.
 const SPARSE_ENTRY_BYTES: usize = 8;
@@ -69,6 +69,48 @@ pub fn i8s(bytes: &[u8]) -> Vec<i8> {
 /// Rounds each element to the nearest binary16 value. Fails if it is out of range.
 pub(crate) fn to_f16s(values: &[f32]) -> Result<Vec<f16>, String> {
     narrowed(values, f16::from_f32, |x| x.is_finite(), "float16")
+}
+
+/// Rounds concatenated vectors of `dim` elements for a [rounded](holdfast_types::stored_as) field.
+///
+/// # Errors
+/// Fails if an element is not finite or too large, or if all elements of a vector are so small that it
+/// would lose its direction. The caller prepends the field's path to the message.
+///
+/// # Panics
+/// If `dim` is 0.
+pub fn rounded(vectors: &[f32], dim: usize) -> Result<Vec<f16>, String> {
+    check_finite(vectors)?;
+    let mut rounded = vec![f16::ZERO; vectors.len()];
+    rounded.convert_from_f32_slice(vectors);
+    let unfit = |problem: String| {
+        format!("{problem}: scale the vectors, or use a field without {STORED_AS}")
+    };
+    if let Some(at) = rounded.iter().position(|x| x.is_infinite()) {
+        return Err(unfit(format!(
+            "value {} does not fit into float16, which ends at ±{}",
+            vectors[at],
+            f16::MAX
+        )));
+    }
+    for (given, stored) in vectors.chunks(dim).zip(rounded.chunks(dim)) {
+        if stored.iter().all(|x| *x == f16::ZERO)
+            && let Some(lost) = given.iter().find(|x| **x != 0.0)
+        {
+            return Err(unfit(format!(
+                "the vector does not fit into float16, which rounds all its values to 0, such as {lost:e}"
+            )));
+        }
+    }
+    Ok(rounded)
+}
+
+/// The 32-bit floats that are equal to these elements.
+#[must_use]
+pub fn widened(values: &[f16]) -> Vec<f32> {
+    let mut wide = vec![0.0; values.len()];
+    values.convert_to_f32_slice(&mut wide);
+    wide
 }
 
 /// Rounds each element to the nearest bfloat16 value. Fails if it is out of range.

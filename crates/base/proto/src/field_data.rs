@@ -156,7 +156,7 @@ fn convert(
     if let Some(kind) = field.data_type.element().and_then(DataType::vector) {
         return structs::vector_arrays(kind, data, field, rows);
     }
-    match (field.data_type.vector(), data.field) {
+    match (field.declared_type().vector(), data.field) {
         (None, Some(Field::Scalars(scalars))) => {
             let valid = valid_data(field, &data.valid_data, &scalars.valid_data)?;
             let presence = Presence::new(field, rows, valid)?;
@@ -221,16 +221,17 @@ fn valid_data<'a>(
 }
 
 fn check_type(data: &FieldData, field: &FieldSchema) -> Result<(), Failure> {
+    let declared = field.declared_type();
     let narrows = data.r#type == DataType::FLOAT_VECTOR.wire_number()
-        && field.data_type.vector().is_some_and(VectorType::is_half);
-    if data.r#type == field.data_type.wire_number() || narrows {
+        && declared.vector().is_some_and(VectorType::is_half);
+    if data.r#type == declared.wire_number() || narrows {
         return Ok(());
     }
     let given =
         DataType::name_of(data.r#type).map_or_else(|| data.r#type.to_string(), String::from);
     Err(Failure::invalid(format!(
-        "field {}: data type mismatch[expected={}][actual={given}]",
-        field.name, field.data_type
+        "field {}: data type mismatch[expected={declared}][actual={given}]",
+        field.name
     )))
 }
 
@@ -253,7 +254,8 @@ fn vector_bytes_max(dim: u32) -> usize {
 fn wrong_payload(field: &FieldSchema) -> Failure {
     Failure::invalid(format!(
         "field {}: the data is not that of {}",
-        field.name, field.data_type
+        field.name,
+        field.declared_type()
     ))
 }
 

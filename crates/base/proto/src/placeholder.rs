@@ -14,7 +14,7 @@ use crate::{
 
 /// Decodes the query vectors for a search of `field` from a serialized `PlaceholderGroup`.
 ///
-/// f32 queries on a 16-bit field are narrowed. There is no other conversion.
+/// f32 queries on a field that stores 16 bits are narrowed. There is no other conversion.
 ///
 /// # Errors
 /// [`Code::InvalidArgument`]: the bytes are no such message, there are no or too many queries, the
@@ -56,7 +56,7 @@ fn lists(
     values: &[Bytes],
     element: &FieldSchema,
 ) -> Result<Vec<QueryVector>, Failure> {
-    let wanted = stored_type(given, element)?;
+    let wanted = searched_type(given, element)?;
     let each = given.bytes(element.dim.unwrap_or(0)).unwrap_or(0).max(1);
     let list = |value: &Bytes| match value.len() {
         len if !len.is_multiple_of(each) => Err(format!(
@@ -66,7 +66,7 @@ fn lists(
             "an embedding list has 1 to {MAX_NQ} vectors, not {}",
             len / each
         )),
-        _ => query(value, given, wanted),
+        _ => query(value, given, wanted, element),
     };
     let lists = values.iter().enumerate().map(|(i, value)| {
         list(value).map_err(|problem| {
@@ -93,14 +93,15 @@ fn list_type(number: i32) -> Option<VectorType> {
     types.find_map(|(list, vector)| (i32::from(list) == number).then_some(vector))
 }
 
-/// The type of the field's vectors, if it can be searched by vectors of the given type.
-fn stored_type(given: VectorType, field: &FieldSchema) -> Result<VectorType, Failure> {
-    let wanted = field.data_type.vector();
+/// The declared type of the field's vectors, if it can be searched by vectors of the given type.
+fn searched_type(given: VectorType, field: &FieldSchema) -> Result<VectorType, Failure> {
+    let wanted = field.declared_type().vector();
     let wanted = wanted.filter(|t| *t == given || (given == VectorType::Float && t.is_half()));
     wanted.ok_or_else(|| {
         Failure::invalid(format!(
             "vector type must be the same, field {} - type {}, search info type {given}",
-            field.name, field.data_type
+            field.name,
+            field.declared_type()
         ))
     })
 }
@@ -132,7 +133,7 @@ fn vectors(
     field: &FieldSchema,
 ) -> Result<Vec<QueryVector>, Failure> {
     let given = vector_type(number, field)?;
-    let wanted = stored_type(given, field)?;
+    let wanted = searched_type(given, field)?;
     let expected = given.bytes(field.dim.unwrap_or(0));
     values
         .iter()
@@ -147,7 +148,7 @@ fn vectors(
                     field.name
                 )));
             }
-            query(value, given, wanted).map_err(|problem| {
+            query(value, given, wanted, field).map_err(|problem| {
                 Failure::invalid(format!("{problem}[field={}][query={i}]", field.name))
             })
         })
@@ -225,7 +226,24 @@ fn queries(bytes: &[u8]) -> Result<(i32, Vec<Bytes>), Failure> {
     Ok((r#type, values))
 }
 
-fn query(value: &[u8], given: VectorType, wanted: VectorType) -> Result<QueryVector, String> {
+/// The query that searches a `FloatVector` field for this vector.
+///
+/// # Errors
+/// The field is rounded, and the vector does not fit. The caller prepends the field's path to the message.
+pub fn float_query(vector: Vec<f32>, field: &FieldSchema) -> Result<QueryVector, String> {
+    if field.is_rounded() {
+        elements::rounded(&vector, vector.len().max(1)).map(QueryVector::F16)
+    } else {
+        Ok(QueryVector::F32(vector))
+    }
+}
+
+fn query(
+    value: &[u8],
+    given: VectorType,
+    wanted: VectorType,
+    field: &FieldSchema,
+) -> Result<QueryVector, String> {
     Ok(match wanted {
         VectorType::Float16 if given == VectorType::Float => {
             QueryVector::F16(elements::to_f16s(&elements::f32s(value)?)?)
@@ -233,7 +251,7 @@ fn query(value: &[u8], given: VectorType, wanted: VectorType) -> Result<QueryVec
         VectorType::BFloat16 if given == VectorType::Float => {
             QueryVector::Bf16(elements::to_bf16s(&elements::f32s(value)?)?)
         }
-        VectorType::Float => QueryVector::F32(elements::f32s(value)?),
+        VectorType::Float => float_query(elements::f32s(value)?, field)?,
         VectorType::Float16 => QueryVector::F16(elements::f16s(value)?),
         VectorType::BFloat16 => QueryVector::Bf16(elements::bf16s(value)?),
         VectorType::Int8 => QueryVector::I8(elements::i8s(value)),
@@ -264,7 +282,8 @@ fn vector_type(number: i32, field: &FieldSchema) -> Result<VectorType, Failure> 
             | PlaceholderType::EmbListInt8Vector,
         ) => Err(Failure::invalid(format!(
             "vector type must be the same, field {} - type {}, search info type embedding list: only the vectors of an array of structs are searched by lists",
-            field.name, field.data_type
+            field.name,
+            field.declared_type()
         ))),
         Ok(PlaceholderType::None) | Err(_) => Err(Failure::invalid(format!(
             "placeholder_group: {number} is not a placeholder type"

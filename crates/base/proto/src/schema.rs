@@ -6,12 +6,14 @@
 //! | `default_value` | the default of a field            |
 //! | `function`      | the functions that fill fields    |
 //! | `name`          | names of collections and fields   |
+//! | `stored_as`     | vectors stored in 16 bits         |
 //! | `structs`       | arrays of structs                 |
 
 mod default_value;
 mod field;
 mod function;
 mod name;
+mod stored_as;
 mod structs;
 
 use std::collections::HashSet;

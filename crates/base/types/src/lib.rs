@@ -12,6 +12,8 @@
 //! | [`value`]           | one scalar value, and primary keys                           |
 //! | [`query_vector`]    | the vector that a search looks for                           |
 //! | [`schema`]          | collections and their fields                                 |
+//! | [`stored_as`]       | `FloatVector` fields that are stored in 16 bits              |
+//! | [`new_feature`]     | what needs the newest format level                           |
 //! | [`embedding`]       | which model the vectors of a field come from                 |
 //! | [`shadow`]          | the hidden fields by which a collection changes its model    |
 //! | [`namespace`]       | the tenants of a collection, and their stored keys           |
@@ -41,6 +43,7 @@ pub mod metric;
 pub mod minhash;
 pub mod name;
 pub mod namespace;
+pub mod new_feature;
 pub mod pinned_segments;
 pub mod plural;
 pub mod property;
@@ -50,6 +53,7 @@ pub mod schema;
 pub mod sector;
 pub mod shadow;
 pub mod shell;
+pub mod stored_as;
 pub mod time;
 pub mod timestamptz;
 pub mod ttl;
@@ -66,6 +70,7 @@ pub use ids::{
 pub use metric::Metric;
 pub use minhash::{MinHashFunction, MinHashParams};
 pub use namespace::Namespace;
+pub use new_feature::NewFeature;
 pub use pinned_segments::PinnedSegments;
 pub use plural::counted;
 pub use query_vector::QueryVector;

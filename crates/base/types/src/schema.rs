@@ -37,7 +37,7 @@ pub struct FieldSchema {
     pub parent: Option<FieldId>,
     /// Free text.
     pub description: String,
-    /// Type of the field.
+    /// Type of the field's column. Clients may know the field by another: see [`Self::declared_type`].
     pub data_type: DataType,
     /// Dimensions: present iff the field, or its element, is a dense vector.
     pub dim: Option<u32>,
@@ -168,7 +168,7 @@ impl FieldSchema {
 
     /// Maximum size of a value in bytes, as far as it matters for planning: arrays, geometries and
     /// sparse vectors are hardly ever as large as their limits allow, and count as the largest `VarChar`.
-    /// Arrays of vectors count as up to 2 MiB, and so does a `Text`.
+    /// Arrays of vectors count as up to 2 MiB, and so does a `Text`. A rounded vector counts with 32 bits.
     #[must_use]
     pub fn value_bytes_max(&self) -> u64 {
         if let Some(kind) = self.data_type.element().and_then(DataType::vector) {
@@ -182,12 +182,13 @@ impl FieldSchema {
             Category::Text => self.max_length.unwrap_or(MAX_VARCHAR_LENGTH).into(),
             Category::Json => MAX_JSON_BYTES as u64,
             Category::Array | Category::Vector => {
-                self.vector_bytes().unwrap_or(MAX_VARCHAR_LENGTH as usize) as u64
+                self.declared_vector_bytes()
+                    .unwrap_or(MAX_VARCHAR_LENGTH as usize) as u64
             }
         }
     }
 
-    /// Bytes of a value, if this is a dense vector.
+    /// Bytes of a stored value, if this is a dense vector.
     #[must_use]
     pub fn vector_bytes(&self) -> Option<usize> {
         self.data_type.vector()?.bytes(self.dim.unwrap_or(0))

@@ -169,10 +169,10 @@ pub async fn search(
         query.trim_start().starts_with(['[', '{']) && serde_json::from_str::<Value>(query).is_ok();
     let mut queries = Vec::new();
     for field in searched(&schema, fields, is_vector.then_some(query))? {
-        queries.push(match field.data_type.vector().filter(|_| is_vector) {
+        queries.push(match field.declared_type().vector().filter(|_| is_vector) {
             Some(kind) => FieldQuery {
                 field: &field.name,
-                data_type: &field.data_type,
+                data_type: field.declared_type(),
                 value: vector::encode(kind, query.trim()).map_err(anyhow::Error::msg)?,
             },
             None => FieldQuery::of_text(&field.name, query),

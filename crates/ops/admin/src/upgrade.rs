@@ -30,7 +30,7 @@ pub async fn status(store: &dyn MetaStore) -> Result<UpgradeStatus, Failure> {
         level: level.number(),
         newest_level: FormatLevel::NEWEST.number(),
         processes: read_processes(store).await?.0,
-        waiting: waiting.map(|&feature| feature.to_owned()).collect(),
+        waiting: waiting.map(ToString::to_string).collect(),
     })
 }
 

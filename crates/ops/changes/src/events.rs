@@ -17,6 +17,7 @@ use holdfast_storage::{SegmentEntry, imported};
 use holdfast_types::{
     ChannelId, Failure, FieldId, FieldSchema, Namespace, PartitionId, Pk, PkList, Timestamp,
     columns,
+    stored_as::{FLOAT16, STORED_AS},
 };
 use serde_json::{Map, Value, json};
 
@@ -255,7 +256,8 @@ pub(crate) fn definition(
 fn field(field: &FieldSchema, key: FieldId) -> Value {
     let mut shown = json!({
         "name": field.name,
-        "type": field.data_type.to_string(),
+        "type": field.declared_type().to_string(),
+        STORED_AS: field.is_rounded().then_some(FLOAT16),
         "struct": field.parent.map(|_| field.top_name()),
         "dim": field.dim,
         "max_length": field.length_limit(),

@@ -14,11 +14,11 @@ use holdfast_proto::{
         schema::{CollectionSchema, DataType, FieldSchema, FunctionSchema, FunctionType},
     },
 };
-use holdfast_types::Cause;
 use holdfast_types::property::{
     self, GIVEN_KEYS, HIGH_KEYS, ISOLATION, KEY_FLOOR, MISSING_KEYS_DIFFER, NAMESPACE_SHARDING,
     TIMEZONE, TTL, WINDOW, is_false, is_on, is_placement,
 };
+use holdfast_types::{Cause, stored_as::STORED_AS};
 use prost::Message;
 
 use crate::{
@@ -261,6 +261,10 @@ impl Definition {
             ensure!(
                 names(copy).any(|other| other == name),
                 "the earlier copy lacks the field {name}: add it, or give --skip-field"
+            );
+            ensure!(
+                is_rounded(&self.schema, name) || !is_rounded(copy, name),
+                "the target stores the field {name} in 16 bits, which would round the values of the source: copy to another collection, or export the rows and import them"
             );
             let mut outputs = copy.functions.iter().flat_map(|f| &f.output_field_names);
             if !outputs.any(|output| output == name) {
@@ -559,6 +563,12 @@ Err(error) => notes.push(format!("set the property {MISSING_KEYS_DIFFER} if != i
         }
         Ok(())
     }
+}
+
+/// Whether the field of this name stores 32-bit floats in 16 bits.
+fn is_rounded(schema: &CollectionSchema, name: &str) -> bool {
+    let mut fields = schema.fields.iter();
+    fields.any(|it| it.name == name && kv::get(&it.type_params, STORED_AS).is_some())
 }
 
 fn names(schema: &CollectionSchema) -> impl Iterator<Item = &String> {

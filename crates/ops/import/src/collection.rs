@@ -184,16 +184,16 @@ fn cause_in_words(reason: &str) -> Option<Cause> {
 /// provider. No call reports either, but the server tries the model before it creates a collection, and
 /// the cause of its refusal reveals both.
 fn adapt_to_model(schema: &mut wire::CollectionSchema, cause: Option<Cause>, options: &Options) {
-    let unknown = [pair("dim", UNKNOWN_DIM.to_string())];
+    let unknown = pair("dim", UNKNOWN_DIM.to_string());
     for function in &mut schema.functions {
         let mut fields = schema.fields.iter_mut();
         if function.r#type() == FunctionType::TextEmbedding
             && let Some(output) = fields.find(|it| function.output_field_names.contains(&it.name))
-            && output.type_params == unknown
+            && let Some(param) = output.type_params.iter_mut().find(|it| **it == unknown)
         {
             let tried = kv::get(&function.params, "provider").unwrap_or_default();
             if let Some(Cause::ModelDimension(dim)) = cause {
-                output.type_params = vec![pair("dim", dim.to_string())];
+                param.value = dim.to_string();
             } else if let Some(provider) = next_provider(tried, cause, options) {
                 function.params = model_params(provider, options);
             }

@@ -203,7 +203,7 @@ impl Layout {
             PlannedField {
                 name: field.name.clone(),
                 column: column.cloned(),
-                data_type: types::name(&field.data_type),
+                data_type: types::name(field.declared_type()),
                 dim: field
                     .dim
                     .filter(|it| exists || function.is_none() || *it != UNKNOWN_DIM),
@@ -289,7 +289,7 @@ fn check_options(
         ),
         (
             "--type",
-            wanted.is_some() && wanted.as_ref() != field.map(|it| &it.data_type),
+            wanted.is_some() && wanted.as_ref() != field.map(FieldSchema::declared_type),
         ),
     ] {
         ensure!(

@@ -24,6 +24,7 @@
 //! | `names`      | valid names for columns and files                       |
 //! | `namespaces` | which namespace each row goes to                        |
 //! | `infer`      | the schema of a new collection                          |
+//! | `float16`    | vectors that are stored in 16 bits                      |
 //! | `language`   | the analyzer for the language of a column |
 //! | `layout`     | which column fills which field                          |
 //! | `lacking`    | the fields and dynamic keys that no column fills        |
@@ -49,6 +50,7 @@ mod documents;
 mod doubts;
 mod empty_texts;
 mod files;
+mod float16;
 mod growth;
 mod header;
 mod hive;

@@ -63,6 +63,8 @@ pub struct Options {
     pub exclude: Vec<String>,
     /// The metric of dense vectors, if it is not `COSINE`.
     pub metric: Option<String>,
+    /// Store the float vectors of a new collection in 16 bits. Reads then return rounded values.
+    pub float16: bool,
     /// The separator of CSV files.
     pub separator: Option<String>,
     /// The line of CSV files that names the columns, from 1. The lines above it are left out.

@@ -12,7 +12,7 @@ use holdfast_proto::{
 };
 use holdfast_row_files::exported_schema;
 use holdfast_types::{
-    CollectionSchema, DataType, Failure, Zone,
+    CollectionSchema, DataType, Failure, FieldSchema, Zone,
     property::{GIVEN_KEYS, IMPORT_ALLOWS_KEYS, IMPORT_FIRST_KEYS, Properties, TIMEZONE},
 };
 use prost::Message;
@@ -25,7 +25,7 @@ use crate::{
     doubts,
     empty_texts::{self, EmptyTexts},
     files::Files,
-    growth, header, infer, join, keys,
+    float16, growth, header, infer, join, keys,
     lacking::Lacking,
     layout::{self, Layout},
     lengths::{self, Lengths},
@@ -106,7 +106,7 @@ pub(crate) fn plan(
             .types
             .get(column)
             .and_then(|it| types::parse(it).ok());
-        declared.as_ref().or(field.map(|it| &it.data_type)) == Some(&DataType::FLOAT_VECTOR)
+        declared.as_ref().or(field.map(FieldSchema::declared_type)) == Some(&DataType::FLOAT_VECTOR)
     };
     let mut profile = Profile::read(files, &may_be_key, &is_vector, observer)?;
     let mut notes = Vec::from_iter(join::join(files, &mut profile)?);
@@ -168,12 +168,18 @@ pub(crate) fn plan(
                     "The collection keeps the analyzer and the model that it has.".to_owned(),
                 );
             }
+            if options.float16 {
+                float16::check_existing(&existing.schema)?;
+            }
             (existing.schema.clone(), &existing.properties)
         }
         None => {
             new = infer::schema(at.server, &profile, exported, options, &mut notes)?;
             if let Some(predecessor) = predecessor {
                 predecessor.pass_on(&mut new, given, &profile, &mut notes);
+            }
+            if options.float16 {
+                float16::apply(at.server, &mut new, &mut notes)?;
             }
             // Later runs will bring other rows.
             match mode {
@@ -221,6 +227,9 @@ pub(crate) fn plan(
     );
     if existing.is_none() && !is_export {
         doubts::check(&profile, files, &schema, options, &mut notes)?;
+    }
+    if existing.is_none() {
+        notes.extend(float16::about(&schema));
     }
     let metric = predecessor.and_then(Replaced::metric);
     if let Some(predecessor) = predecessor {

@@ -13,7 +13,7 @@ pub mod processes;
 use std::fmt;
 
 use bytes::Bytes;
-use holdfast_types::{Code, Failure};
+use holdfast_types::{Code, Failure, NewFeature};
 
 use crate::{Expect, MetaError, MetaStore, Txn, envelope, keys};
 
@@ -21,7 +21,6 @@ use crate::{Expect, MetaError, MetaStore, Txn, envelope, keys};
 pub const CLUSTER_ID_BYTES: usize = 16;
 /// The byte that follows the level in a store that defers erasure.
 const DEFERS_ERASURE: u8 = 1;
-const MULTILINGUAL_TOKENIZER: &str = "the tokenizer `multilingual`";
 
 /// Which formats may be written to a store. Once the store has data, its level only rises.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,18 +48,23 @@ impl FormatLevel {
     /// All levels that this release knows, the lowest first.
     const ALL: [Self; 6] = [Self::V1, Self::V2, Self::V3, Self::V4, Self::V5, Self::V6];
     /// The features that need the newest level, as `holdfast upgrade status` lists them.
-    pub const NEW_FEATURES: [&str; 1] = [MULTILINGUAL_TOKENIZER];
+    pub const NEW_FEATURES: [NewFeature; 4] = [
+        NewFeature::MultilingualTokenizer,
+        NewFeature::RoundedVectors,
+        NewFeature::CompressedSegmentFiles,
+        NewFeature::CompressedArchiveFiles,
+    ];
 
-    /// Checks that a store at this level may have an analyzer with the tokenizer `multilingual`.
+    /// Checks that a store at this level may have a feature.
     ///
     /// # Errors
     /// `Unsupported`, with the remedy.
-    pub fn check_multilingual(self) -> Result<(), Failure> {
-        if self >= Self::V6 {
+    pub fn check(self, feature: NewFeature) -> Result<(), Failure> {
+        if self >= Self::NEWEST {
             return Ok(());
         }
         let problem = format!(
-            "the previous release can't read {MULTILINGUAL_TOKENIZER}: run `holdfast upgrade finish` first"
+            "the previous release can't read {feature}: run `holdfast upgrade finish` first"
         );
         Err(Failure::new(Code::Unsupported, problem))
     }

@@ -9,6 +9,7 @@ use holdfast_types::{
     CollectionSchema, DataType, Failure, FieldId, FieldSchema, VectorType,
     limits::{MAX_ARRAY_CAPACITY, MAX_FIELDS, MAX_VARCHAR_LENGTH, MAX_VECTOR_FIELDS, MIN_DIM},
     schema::{ANALYZER_PARAMS, ENABLE_ANALYZER},
+    stored_as::STORED_AS,
 };
 
 use crate::{
@@ -138,6 +139,14 @@ pub(crate) fn alter_params(field: &mut FieldSchema, change: &AlterParams) -> Res
             MMAP.clone_into(key);
         }
     }
+    if change.set.iter().any(|pair| pair.key == STORED_AS)
+        || change.remove.iter().any(|key| key == STORED_AS)
+    {
+        return Err(Failure::invalid(format!(
+            "field {}: {STORED_AS} can't be altered, because stored rows are not rewritten: add a new field, or import the rows into a new collection",
+            field.name
+        )));
+    }
     for key in &change.remove {
         if ![MMAP, WARMUP, ENABLE_ANALYZER, ANALYZER_PARAMS].contains(&key.as_str()) {
             return Err(Failure::invalid(format!(
@@ -156,7 +165,7 @@ pub(crate) fn alter_params(field: &mut FieldSchema, change: &AlterParams) -> Res
                 if *field.data_type.element_or_self() != DataType::VarChar {
                     return Err(Failure::invalid(format!(
                         "{} can not modify the maxlength for non-string types",
-                        field.data_type
+                        field.declared_type()
                     )));
                 }
                 let limit = parse_limit(key, value, MAX_VARCHAR_LENGTH)?;
@@ -175,7 +184,7 @@ pub(crate) fn alter_params(field: &mut FieldSchema, change: &AlterParams) -> Res
                 if !field.data_type.is_array() {
                     return Err(Failure::invalid(format!(
                         "{} can not modify the maxcapacity for non-array types",
-                        field.data_type
+                        field.declared_type()
                     )));
                 }
                 let allowed = 1..=i64::from(MAX_ARRAY_CAPACITY);

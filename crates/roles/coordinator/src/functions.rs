@@ -194,7 +194,7 @@ fn check_fields(
 ) -> Result<(), Failure> {
     let has = |id: FieldId, data_type: DataType| {
         let field = schema.field_by_id(id);
-        field.is_some_and(|f| f.data_type == data_type)
+        field.is_some_and(|f| *f.declared_type() == data_type)
     };
     let others = schema.functions.iter().enumerate();
     let mut others = others.filter(|(at, _)| Some(*at) != replaced);

@@ -131,6 +131,11 @@ fn add(
         )));
     }
     let replaced = schema.field(live);
+    let data_type = if replaced.is_some_and(FieldSchema::is_rounded) {
+        DataType::FLOAT16_VECTOR
+    } else {
+        DataType::FLOAT_VECTOR
+    };
     let mut field = FieldSchema {
         dim: Some(dim),
         nullable: true,
@@ -140,11 +145,7 @@ fn add(
         type_params: replaced
             .map(|it| it.type_params.clone())
             .unwrap_or_default(),
-        ..FieldSchema::plain(
-            FieldId(0),
-            &Shadow::New.name_for(live),
-            DataType::FLOAT_VECTOR,
-        )
+        ..FieldSchema::plain(FieldId(0), &Shadow::New.name_for(live), data_type)
     };
     field.set_type_param("dim", Some(dim.to_string()));
     field.set_filled_at(None);

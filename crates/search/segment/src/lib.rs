@@ -37,6 +37,7 @@
 //! | `minhash`                    | searches over MinHash signatures                          |
 //! | `rows`                       | makes hits and ordered rows from row numbers              |
 //! | [`functions`]                | computes the fields that functions fill                   |
+//! | `new_features`               | which fields the previous release would misread           |
 //! | [`terms`]                    | the statistics of texts, for BM25                         |
 //! | `table`, `fields`, `vectors` | read columns by row number and field                      |
 //! | `sparse_column`              | the columns of sparse vectors                             |
@@ -66,6 +67,7 @@ pub mod merge_results;
 mod minhash;
 #[cfg(test)]
 mod model_tests;
+mod new_features;
 pub mod past_deletes;
 pub mod prefilter;
 pub mod query_vector;
@@ -102,6 +104,7 @@ pub use key_set::KeySet;
 use merge::tests::{Merged, merge};
 pub use merge::{Destination, Merge, RetiredSource};
 pub use merge_results::{merge_fetched, merge_hit_lists, merge_hits, merge_rows};
+pub use new_features::new_features;
 pub use past_deletes::{PastDeletes, StoredDeletes};
 pub use prefilter::Prefilter;
 pub use query_vector::query_vector;

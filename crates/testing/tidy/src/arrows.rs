@@ -102,7 +102,7 @@ pub const ARROWS: &[(&str, &str)] = &[
     ("worker", "types expr index segment runtime proto meta storage node-api scan"),
     // Runs beside the active coordinator, which it reaches only through a trait. `access` for the users
     // in backups.
-    ("restore", "types crypto expr text index segment runtime proto meta storage backup access jobs wal scan \
+    ("restore", "types crypto expr index segment runtime proto meta storage backup access jobs wal scan \
         history node-api"),
     // Uses `index` to estimate the memory that an index build needs.
     ("coordinator", "types expr index segment runtime proto meta storage backup access jobs scan \

@@ -35,6 +35,7 @@ class ImportOptions(TypedDict, total=False):
     rename: dict[str, str]
     exclude: str | list[str]
     metric: str
+    float16: bool
     separator: str
     header_line: int
     sheet: str

@@ -79,7 +79,7 @@ pub(super) fn write(
 
 /// The JSON of a vector that is not written as a list.
 fn other_spelling(field: &FieldSchema, text: &str) -> Option<String> {
-    match field.data_type.vector()? {
+    match field.declared_type().vector()? {
         VectorType::Sparse => sparsevec_as_json(text),
         VectorType::Float if !text.starts_with('[') => vector_as_json(text),
         VectorType::Float

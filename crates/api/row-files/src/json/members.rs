@@ -137,7 +137,7 @@ pub(super) fn for_fields<'r>(
             let encoded = is_string.then(|| Value::from(value).to_string());
             let is_vector = schema
                 .field(field)
-                .is_some_and(|it| it.data_type == DataType::FLOAT_VECTOR);
+                .is_some_and(|it| *it.declared_type() == DataType::FLOAT_VECTOR);
             let encoded = if is_vector && value.starts_with('"') {
                 crate::vector_as_json(&plain(value)?)
             } else {

@@ -62,10 +62,10 @@ pub(super) fn convert(
     let rows: Vec<usize> = (0..column.len()).filter(|row| is_valid(*row)).collect();
     let first = *rows.first()?;
     if let Some(advice) = ambiguity(field, column.data_type()) {
-        let problem = unfit(column, &field.data_type).problem;
+        let problem = unfit(column, field.declared_type()).problem;
         return Some(Err(wrong(first, format!("{problem}: {advice}"))));
     }
-    if !fits(&field.data_type, column.data_type()) {
+    if !fits(field.declared_type(), column.data_type()) {
         return None;
     }
     if !can_be_null(field)
@@ -83,7 +83,10 @@ pub(super) fn convert(
 
 /// Returns advice for the user if the column's numbers are ambiguous for this field.
 fn ambiguity(field: &FieldSchema, found: &Arrow) -> Option<&'static str> {
-    let is_half = field.data_type.vector().is_some_and(VectorType::is_half);
+    let is_half = field
+        .declared_type()
+        .vector()
+        .is_some_and(VectorType::is_half);
     match found {
         Arrow::List(item) if is_half => [Arrow::Int16, Arrow::UInt16]
             .contains(item.data_type())
@@ -130,7 +133,7 @@ fn copy(
     rows: &[usize],
     valid_data: Vec<bool>,
 ) -> Result<FieldData, WrongValue> {
-    let (number, data) = match field.data_type.vector() {
+    let (number, data) = match field.declared_type().vector() {
         Some(kind) => vectors(field, kind, column, rows)?,
         None => {
             let data = Field::Scalars(ScalarField {
@@ -451,7 +454,7 @@ fn numbers<N>(
 ) -> Result<Vec<N>, WrongValue> {
     let list = column
         .as_list_opt::<i32>()
-        .ok_or_else(|| unfit(column, &field.data_type))?;
+        .ok_or_else(|| unfit(column, field.declared_type()))?;
     let mut all = Vec::with_capacity(rows.len().saturating_mul(length).min(list.values().len()));
     for row in rows {
         let items = items(list, *row)?;
@@ -464,7 +467,7 @@ fn numbers<N>(
                 ),
             ));
         }
-        all.extend(read(&items).ok_or_else(|| unfit(column, &field.data_type))?);
+        all.extend(read(&items).ok_or_else(|| unfit(column, field.declared_type()))?);
     }
     Ok(all)
 }

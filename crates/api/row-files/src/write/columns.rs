@@ -26,6 +26,7 @@ pub(super) fn take(
         found.ok_or_else(|| io::Error::other(format!("field {}: it was dropped", field.name)))?;
     // Rows stay as they are stored, whatever the field demands of new ones.
     let stored = FieldSchema {
+        data_type: field.declared_type().clone(),
         default: None,
         type_params: Vec::new(),
         max_length: field.max_length.and(Some(MAX_VARCHAR_LENGTH)),
@@ -33,7 +34,7 @@ pub(super) fn take(
         ..field.clone()
     };
     let column = field_data::to_column(answer.swap_remove(found), &stored, rows);
-    plain(column.map_err(|f| io::Error::other(f.message))?, field)
+    plain(column.map_err(|f| io::Error::other(f.message))?, &stored)
 }
 
 /// A column in the layout of [`holdfast_types::columns`] as files have it. Dense vectors become lists of

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use holdfast_geometry::wkb_to_wkt;
 use holdfast_types::{DataType, Failure, FieldSchema, TimeFormat, VectorType, Zone};
 
+use crate::elements;
 use crate::milvus::schema::{
     ArrayArray, BoolArray, DoubleArray, FieldData, FloatArray, GeometryWktArray, IntArray,
     JsonArray, LongArray, ScalarField, SparseFloatArray, StringArray, VectorArray, VectorField,
@@ -40,7 +41,7 @@ pub fn from_column_as(
     format: &TimeFormat,
 ) -> Result<FieldData, Failure> {
     let is_time = field.data_type == DataType::Timestamptz;
-    let data = if let Some(kind) = field.data_type.vector() {
+    let data = if let Some(kind) = field.declared_type().vector() {
         vectors(column.as_ref(), kind, field).map(Field::Vectors)
     } else if let Some(kind) = field.data_type.element().and_then(DataType::vector) {
         vector_arrays(column.as_ref(), kind, field).map(Field::Vectors)
@@ -70,7 +71,7 @@ pub fn from_column_as(
         r#type: if is_time && !format.parts.is_empty() {
             DataType::array(DataType::Int64).wire_number()
         } else {
-            field.data_type.wire_number()
+            field.declared_type().wire_number()
         },
         field_name: field.name.clone(),
         field_id: field.id.0,
@@ -230,6 +231,9 @@ fn vector_arrays(column: &dyn Array, kind: VectorType, field: &FieldSchema) -> O
 fn vectors(column: &dyn Array, kind: VectorType, field: &FieldSchema) -> Option<VectorField> {
     let mut dim = i64::from(field.dim.unwrap_or(0));
     let data = match kind {
+        VectorType::Float if field.is_rounded() => Vectors::FloatVector(FloatArray {
+            data: elements::widened(&present::<Float16Type>(column)?.concat()),
+        }),
         VectorType::Float => Vectors::FloatVector(FloatArray {
             data: present::<Float32Type>(column)?.concat(),
         }),

@@ -16,8 +16,8 @@ use holdfast_types::{Failure, VectorType, columns::arrow_type};
 use super::{bad_row, check_size, presence::Presence, wrong_payload};
 use crate::{elements, milvus::schema::vector_field::Data};
 
-/// Converts a vector payload to an Arrow column. `given_dim` is the dimension that the request
-/// states.
+/// Converts a vector payload to an Arrow column. `kind` is the field's declared type, and `given_dim`
+/// the dimension that the request states.
 pub(super) fn to_column(
     kind: VectorType,
     given_dim: Option<i64>,
@@ -143,6 +143,10 @@ struct Dense<'a> {
 
 impl Dense<'_> {
     fn floats(&self, values: Vec<f32>) -> Result<ArrayRef, Failure> {
+        if self.presence.field.is_rounded() {
+            let values = self.read(&values, self.dim, |it| elements::rounded(it, self.dim))?;
+            return self.list::<Float16Type>(self.spread(values, self.dim)?);
+        }
         self.read(&values, self.dim, elements::check_finite)?;
         self.list::<Float32Type>(self.spread(values, self.dim)?)
     }

@@ -5,9 +5,10 @@ use std::{collections::HashSet, ops::RangeInclusive};
 use holdfast_types::{
     Code, DataType, Failure, FieldId, FieldSchema, VectorType,
     limits::{MAX_ARRAY_CAPACITY, MAX_VARCHAR_LENGTH, MIN_DIM},
+    stored_as::STORED_AS,
 };
 
-use super::{default_value, name::check_field_name};
+use super::{default_value, name::check_field_name, stored_as::stored_type};
 use crate::{
     kv,
     milvus::{common::KeyValuePair, schema as wire, schema::DataType as Wire},
@@ -96,7 +97,7 @@ pub(super) fn read_field(field: &wire::FieldSchema, id: FieldId) -> Result<Field
             .is_array()
             .then(|| read_max_capacity(name, type_params))
             .transpose()?,
-        data_type,
+        data_type: stored_type(name, data_type, type_params)?,
         is_primary: *is_primary_key,
         auto_id: *auto_id,
         is_partition_key: *is_partition_key,
@@ -117,18 +118,16 @@ pub(super) fn read_field(field: &wire::FieldSchema, id: FieldId) -> Result<Field
 /// The field as clients see it.
 #[must_use]
 pub fn field_to_wire(field: &FieldSchema) -> wire::FieldSchema {
+    // Releases up to 0.6.0 have stored this parameter like any unknown one, without an effect.
+    let params = field.type_params.iter();
+    let params = params.filter(|(key, _)| key != STORED_AS || field.is_rounded());
     wire::FieldSchema {
         field_id: field.id.0,
         name: field.name.clone(),
         is_primary_key: field.is_primary,
         description: field.description.clone(),
-        data_type: field.data_type.wire_number(),
-        type_params: kv::to_wire(
-            field
-                .type_params
-                .iter()
-                .map(|(k, v)| (k.as_str(), v.as_str())),
-        ),
+        data_type: field.declared_type().wire_number(),
+        type_params: kv::to_wire(params.map(|(k, v)| (k.as_str(), v.as_str()))),
         auto_id: field.auto_id,
         element_type: field.data_type.element().map_or(0, DataType::wire_number),
         default_value: field
@@ -144,9 +143,8 @@ pub fn field_to_wire(field: &FieldSchema) -> wire::FieldSchema {
 }
 
 fn check_roles(field: &FieldSchema) -> Result<(), Failure> {
-    let FieldSchema {
-        name, data_type, ..
-    } = field;
+    let name = &field.name;
+    let data_type = field.declared_type();
     let is_key_type = matches!(data_type, DataType::Int64 | DataType::VarChar);
     let problem = if field.is_primary && !is_key_type {
         format!(
@@ -175,9 +173,8 @@ fn check_roles(field: &FieldSchema) -> Result<(), Failure> {
 /// Checks the parameters that split texts into terms. Whether the analyzer itself is valid is for
 /// the caller to check.
 fn check_text(field: &FieldSchema) -> Result<(), Failure> {
-    let FieldSchema {
-        name, data_type, ..
-    } = field;
+    let name = &field.name;
+    let data_type = field.declared_type();
     let has_several = field
         .type_params
         .iter()

@@ -208,7 +208,7 @@ fn check_bm25(
     if output.data_type != DataType::SPARSE_VECTOR {
         return refuse(format!(
             "BM25 function output field must be a SparseFloatVector field, but got {}",
-            output.data_type
+            output.declared_type()
         ));
     }
     check_not_nullable(function, output)
@@ -225,7 +225,7 @@ fn check_minhash(
     if output.data_type != DataType::BINARY_VECTOR {
         return refuse(format!(
             "MinHash function output field must be a BinaryVector field, but got {}",
-            output.data_type
+            output.declared_type()
         ));
     }
     check_not_nullable(function, output)?;
@@ -254,7 +254,7 @@ fn check_embedding(
             ),
         ));
     }
-    if output.data_type != DataType::FLOAT_VECTOR {
+    if *output.declared_type() != DataType::FLOAT_VECTOR {
         return refuse(format!(
             "the output of a TextEmbedding function must be a FloatVector field, but {} is {}",
             output.name, output.data_type

@@ -2,12 +2,13 @@
 
 use holdfast_types::{
     CollectionSchema, DataType, Failure, FieldId, FieldSchema, StructSchema, limits::MAX_FIELDS,
-    schema::struct_field_name,
+    schema::struct_field_name, stored_as::STORED_AS,
 };
 
 use super::{
     field::{check_distinct_keys, field_to_wire, read_field},
     name::check_field_name,
+    stored_as,
 };
 use crate::{
     kv,
@@ -40,6 +41,9 @@ pub fn struct_to_domain(
     }
     check_field_name(name)?;
     check_distinct_keys(name, type_params)?;
+    if kv::get(type_params, STORED_AS).is_some() {
+        return Err(stored_as::in_struct(name));
+    }
     if fields.is_empty() {
         return Err(Failure::invalid(format!(
             "struct array field {name} has no sub-fields"

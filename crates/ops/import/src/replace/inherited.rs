@@ -5,7 +5,7 @@ use holdfast_proto::{
     milvus::schema::{self as wire, FunctionType},
 };
 use holdfast_types::{
-    DataType,
+    DataType, FieldSchema,
     property::{
         GIVEN_KEYS, IMPORT_ALLOWS_KEYS, ISOLATION, NAMESPACE_MODE, NAMESPACE_SHARDING, Properties,
         TIMEZONE, TTL_FIELD, is_bookkeeping,
@@ -17,7 +17,7 @@ use crate::{
     Options,
     collection::{DENSE_METRICS, ExportedIndex, METRIC},
     documents::is_folders_key,
-    infer,
+    float16, infer,
     layout::{field_for, is_left_out},
     names,
     plan::Planned,
@@ -97,8 +97,8 @@ impl Replaced<'_> {
         completed
     }
 
-    /// Gives an inferred schema the earlier functions and analyzers, and lets its fields be null if
-    /// they could before.
+    /// Gives an inferred schema the earlier functions and analyzers. Its fields may be null, and are
+    /// stored in 16 bits, if that was so before.
     pub(crate) fn pass_on(
         &self,
         new: &mut wire::CollectionSchema,
@@ -113,6 +113,14 @@ impl Replaced<'_> {
             };
             let is_key = field.is_primary_key || field.is_partition_key || field.is_clustering_key;
             field.nullable |= earlier.nullable && !is_key;
+            if self
+                .old
+                .schema
+                .field(&field.name)
+                .is_some_and(FieldSchema::is_rounded)
+            {
+                float16::round(field);
+            }
         }
         let kept = self.kept_functions(options, profile);
         let inputs = Vec::from_iter(kept.iter().map(|it| field_of(it.column, new, options)));
@@ -195,11 +203,11 @@ impl Replaced<'_> {
     ) -> Vec<ExportedIndex> {
         let mut indexes = Vec::new();
         for (name, field, params) in &self.indexes {
-            let Some(data_type) = new.field(field).map(|it| &it.data_type) else {
+            let Some(data_type) = new.field(field).map(FieldSchema::declared_type) else {
                 continue;
             };
             // An index of scalars may fit another scalar type. One of vectors fits only its own.
-            let earlier = self.old.schema.field(field).map(|it| &it.data_type);
+            let earlier = self.old.schema.field(field).map(FieldSchema::declared_type);
             let has_vectors = data_type.has_vectors() || earlier.is_some_and(DataType::has_vectors);
             if has_vectors && earlier != Some(data_type) {
                 continue;

@@ -72,6 +72,7 @@ export function moreOptions(onchange, initial) {
   );
   const generates = input({ type: "checkbox", onchange });
   const documents = input({ type: "checkbox", onchange });
+  const float16 = input({ type: "checkbox", onchange });
   const fields = OPTIONS.map(([name, label], at) => labelled(`${label} (--${name.replace("_", "-")})`, controls[at]));
   const list = (text = "") =>
     text
@@ -89,6 +90,7 @@ export function moreOptions(onchange, initial) {
         fields,
         checkbox("Generate the keys", generates),
         checkbox("Files that end with .txt are documents", documents),
+        checkbox("Store vectors in 16 bits (--float16)", float16),
       ),
     ),
     /** @param {Choices} choices those of the table */
@@ -102,6 +104,7 @@ export function moreOptions(onchange, initial) {
         ...((others.key || generates.checked) && { key: undefined, generate_key: generates.checked }),
         ...others,
         documents: documents.checked || undefined,
+        float16: float16.checked || undefined,
         header_line: header_line && (Number(header_line) || header_line),
         types: { ...choices.types, ...Object.fromEntries(types) },
         exclude: [...choices.exclude, ...list(exclude)],

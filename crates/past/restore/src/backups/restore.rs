@@ -18,8 +18,8 @@ use holdfast_node_api::coordinator::CollectionName;
 use holdfast_proto::backup::{
     BackupReport, BackupScope, Restore, RestoredCollection, logins_to_wire,
 };
+use holdfast_segment::new_features;
 use holdfast_storage::space::SpaceReservation;
-use holdfast_text::has_multilingual;
 use holdfast_types::{
     ChannelId, Code, CollectionId, Failure, Lsn, Timestamp, backup::Logins, counted,
 };
@@ -395,9 +395,9 @@ impl RestoreService {
         progress: &Progress,
     ) -> Result<(CollectionMeta, Option<String>), Failure> {
         let collection = selected.collection;
-        if collection.meta.schema.fields.iter().any(has_multilingual) {
-            let level = self.parts.catalog.snapshot().format_level();
-            level.check_multilingual()?;
+        let level = self.parts.catalog.snapshot().format_level();
+        for feature in collection.meta.schema.fields.iter().flat_map(new_features) {
+            level.check(feature)?;
         }
         let placement = self.place(&collection.meta, &selected.to, points)?;
         let target = self.restore_target();

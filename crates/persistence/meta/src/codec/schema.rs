@@ -270,7 +270,7 @@ fn check_function(
         ("output", function.output, output),
     ] {
         let mut fields = fields.iter();
-        if !fields.any(|f| f.id == id && f.data_type == data_type) {
+        if !fields.any(|f| f.id == id && *f.declared_type() == data_type) {
             let problem = format!("there is no field {id} of type {data_type}");
             return Err(InvalidField::new(path, problem));
         }

@@ -1,7 +1,7 @@
 //! Gives the analyzers of new fields the newest version, and their files.
 
 use holdfast_node_api::coordinator::{AlterParams, CollectionName, Pair};
-use holdfast_text::{QUERY_STOP_WORDS, QueryStopWords, Version, files, has_multilingual, version};
+use holdfast_text::{QUERY_STOP_WORDS, QueryStopWords, Version, files, version};
 use holdfast_types::{
     Cause, CollectionSchema, Failure, FieldSchema,
     schema::{ANALYZER_PARAMS, ENABLE_ANALYZER},
@@ -10,11 +10,12 @@ use holdfast_types::{
 use super::file_resource;
 use crate::{Proxy, read::terms};
 
-/// Returns a new field in its stored form, with its analyzer's version and files filled in.
+/// Returns a new field in its stored form, with its analyzer's version and files filled in. Refuses one
+/// that the store's format level does not allow.
 pub(super) async fn assign(proxy: &Proxy, mut field: FieldSchema) -> Result<FieldSchema, Failure> {
     terms::stop_words_of(&field)?;
-    if has_multilingual(&field) {
-        let allowed = proxy.snapshot().format_level().check_multilingual();
+    for feature in holdfast_segment::new_features(&field) {
+        let allowed = proxy.snapshot().format_level().check(feature);
         allowed.map_err(|e| {
             e.within(format_args!("field {}", field.name))
                 .caused_by(Cause::Field)

@@ -146,9 +146,9 @@ impl Output {
                 | DataType::Geometry
                 | DataType::Json
                 | DataType::Array(_)
-                | DataType::Vector(_) => {
-                    field.vector_bytes().map_or(VARIABLE, |bytes| bytes as u64)
-                }
+                | DataType::Vector(_) => field
+                    .declared_vector_bytes()
+                    .map_or(VARIABLE, |bytes| bytes as u64),
             })
             .sum()
     }

@@ -101,7 +101,7 @@ impl Search {
             return Ok(None);
         };
         let (vectors, memory) = embedding::queries(proxy, &meta.schema, function, texts).await?;
-        self.input = Input::Vectors(vectors.into_iter().map(QueryVector::F32).collect());
+        self.input = Input::Vectors(vectors);
         Ok(Some(memory))
     }
 }

@@ -6,20 +6,25 @@
 //! that is an import's, which leaves its row out.
 
 use std::{
+    borrow::Cow,
     collections::{BTreeMap, HashMap},
     sync::Arc,
 };
 
-use arrow_array::{Array, ArrayRef, FixedSizeListArray, Float32Array, cast::AsArray};
+use arrow_array::{
+    Array, ArrayRef, FixedSizeListArray, Float16Array, Float32Array,
+    cast::AsArray,
+    types::{Float16Type, Float32Type},
+};
 use arrow_schema::DataType as Arrow;
 use holdfast_models::{
     EmbeddingModel, Outcome, Patience, Predecessors, Purpose, RefusedTexts, for_client,
 };
-use holdfast_proto::field_data::absent_column;
+use holdfast_proto::{elements, field_data::absent_column, placeholder::float_query};
 use holdfast_runtime::{MemoryKind, Reservation};
 use holdfast_types::{
     Code, Coded, CollectionSchema, Failure, FieldSchema, FunctionId, FunctionKind, FunctionSchema,
-    Namespace, Pk, columns,
+    Namespace, Pk, QueryVector, columns,
 };
 use parking_lot::Mutex;
 
@@ -298,13 +303,13 @@ pub(crate) async fn queries(
     schema: &CollectionSchema,
     function: &FunctionSchema,
     texts: &[String],
-) -> Result<(Vec<Vec<f32>>, Reservation), Failure> {
+) -> Result<(Arc<[QueryVector]>, Reservation), Failure> {
     if let Some(at) = texts.iter().position(String::is_empty) {
         return Err(empty(&function.name, "query", at));
     }
     let model = model(schema, function)?;
-    let vector = output(schema, function)?.value_bytes_max();
-    let vector_bytes = (texts.len() as u64).saturating_mul(vector);
+    let field = output(schema, function)?;
+    let vector_bytes = (texts.len() as u64).saturating_mul(field.value_bytes_max());
     let text_bytes: usize = texts.iter().map(String::len).sum();
     let bytes = vector_bytes + model.call_bytes(texts.len()) + COPIES * text_bytes as u64;
     let mut memory = reserve(proxy, MemoryKind::Query, bytes)?;
@@ -313,7 +318,9 @@ pub(crate) async fn queries(
     let embedding = (proxy.models).embed(&proxy.pool, &model, texts, Purpose::Search, name);
     let vectors = embedding.await.map_err(|it| within(function, it))?;
     memory.resize(vector_bytes);
-    Ok((vectors, memory))
+    let queries = vectors.into_iter().map(|vector| float_query(vector, field));
+    let queries = queries.collect::<Result<_, _>>();
+    Ok((queries.map_err(|problem| unfit(field, &problem))?, memory))
 }
 
 pub(super) fn reserve(proxy: &Proxy, kind: MemoryKind, bytes: u64) -> Result<Reservation, Failure> {
@@ -423,9 +430,44 @@ pub(super) fn column<'v>(
         }
     }
     let nulls = present.contains(&false).then(|| present.into());
-    let numbers = Arc::new(Float32Array::from(numbers));
+    let numbers: ArrayRef = if field.is_rounded() {
+        let rounded = elements::rounded(&numbers, width);
+        Arc::new(Float16Array::from(
+            rounded.map_err(|problem| unfit(field, &problem))?,
+        ))
+    } else {
+        Arc::new(Float32Array::from(numbers))
+    };
     let column = FixedSizeListArray::try_new(item, dim, numbers, nulls);
     Ok(Arc::new(column.map_err(|e| defect(&e.to_string()))?))
+}
+
+/// The concatenated vectors of all rows of a [`column`], as 32-bit floats.
+pub(super) fn numbers<'c>(
+    field: &FieldSchema,
+    column: &'c ArrayRef,
+) -> Result<Cow<'c, [f32]>, Failure> {
+    let numbers = column.as_fixed_size_list_opt().and_then(|vectors| {
+        let numbers = vectors.values();
+        if field.is_rounded() {
+            Some(elements::widened(numbers.as_primitive_opt::<Float16Type>()?.values()).into())
+        } else {
+            Some(Cow::Borrowed(
+                &numbers.as_primitive_opt::<Float32Type>()?.values()[..],
+            ))
+        }
+    });
+    numbers.ok_or_else(|| {
+        Failure::internal(format!("field {}: its column has another type", field.name))
+    })
+}
+
+/// The error for a model's vector that a rounded field can't hold.
+fn unfit(field: &FieldSchema, problem: &str) -> Failure {
+    Failure::invalid(format!(
+        "field {}: in the answer of its model, {problem}",
+        field.name
+    ))
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use arrow_array::{Array, ArrayRef, RecordBatch, StringArray, cast::AsArray, types::Float32Type};
+use arrow_array::{Array, ArrayRef, RecordBatch, StringArray, cast::AsArray};
 use arrow_schema::Schema;
 use async_trait::async_trait;
 use holdfast_models::{Patience, Purpose, RefusedTexts, first_refused, refused_text};
@@ -231,12 +231,12 @@ fn with_vectors(
     if fits && (0..rows.num_rows()).all(|row| missing(row).is_none()) {
         return Ok(None);
     }
+    let given = at.map(|at| rows.column(at));
+    let numbers = given.map(|it| embedding::numbers(field, it)).transpose()?;
     let stored = |row: usize| {
-        let vectors = rows.column(at?).as_fixed_size_list_opt()?;
-        let numbers = vectors.values().as_primitive_opt::<Float32Type>()?.values();
         let dim = field.dim? as usize;
-        let vector = numbers.get(row * dim..(row + 1) * dim);
-        vector.filter(|_| vectors.is_valid(row))
+        let vector = numbers.as_ref()?.get(row * dim..(row + 1) * dim);
+        vector.filter(|_| given.is_some_and(|it| it.is_valid(row)))
     };
     let vectors = (0..rows.num_rows()).map(|row| match missing(row) {
         Some(text) => known?.get(text).map(Vec::as_slice),
