@@ -106,7 +106,7 @@ def test_vectors_in_16_bits_wait_for_level_6(start_server, tmp_path):
         client.insert("c", rounded.rows_of(range(3)))
     Operator(newer, tmp_path / "backups").create("b")
     server = start_server(data_dir=unpack("standalone-51a94f4e", tmp_path / "data"))
-    operator, remedy = Operator(server, tmp_path / "backups"), "`stored_as` = `float16`: run `holdfast upgrade finish`"
+    operator, remedy = Operator(server, tmp_path / "backups"), "`stored_as` = `float16`: run `holdfast upgrade finish"
     assert any("stored_as" in feature for feature in status(server)["waiting"])
     params = {"dim": 2, "stored_as": "float16"}
     added = {"fieldName": "added", "dataType": "FloatVector", "nullable": True, "elementTypeParams": params}

@@ -473,8 +473,23 @@ fn unfit(field: &FieldSchema, problem: &str) -> Failure {
 #[cfg(test)]
 mod tests {
     use arrow_array::StringArray;
+    use holdfast_types::{
+        DataType,
+        stored_as::{FLOAT16, STORED_AS},
+    };
 
     use super::*;
+
+    #[test]
+    fn the_numbers_of_a_rounded_column_make_the_same_column_again() {
+        let mut field = crate::fakes::field(101, "v", DataType::FLOAT16_VECTOR);
+        field.set_type_param(STORED_AS, Some(FLOAT16.to_owned()));
+        let stored = column(&field, [None, Some(&[0.1; 8][..])].into_iter()).unwrap();
+        let numbers = numbers(&field, &stored).unwrap();
+        assert_eq!(numbers[8..], [0.099_975_586; 8]);
+        let again = column(&field, [None, Some(&numbers[8..])].into_iter()).unwrap();
+        assert_eq!(&again, &stored);
+    }
 
     #[test]
     fn equal_texts_are_sent_once() {
