@@ -6,7 +6,7 @@
 //! | [`filter`]    | `filter_expression`                                                          |
 //! | [`log`]       | `wal_record`, `wal_log`                                                      |
 //! | [`journal`]   | `journal_record`, `journal_open`                                             |
-//! | [`segment`]   | `segment_columns`, `segment_keys`, `segment_deletes`, `segment_placement`, `sealed_open` |
+//! | [`segment`]   | `segment_columns`, `segment_compressed`, `segment_keys`, `segment_deletes`, `segment_placement`, `sealed_open` |
 //! | [`index`]     | `index_hnsw`, `index_ivf`, `index_sparse`, `index_scalar`                    |
 //! | [`text`]      | `text_index`, `text_analyzer`                                                |
 //! | [`stored`]    | `manifest_decode`, `pointer_decode`, `delete_log`, `encrypted_object`, `catalog_decode`          |

@@ -7,12 +7,13 @@ use holdfast_index::{
     Cancel, Centroids, DistanceRange, HnswLayout, HnswParams, QueryVector, ScalarIndexKind,
 };
 use holdfast_segment::{
-    GrowingSegment, IndexBuild, IndexFile, KeySet, QuerySpec, RangedFiles, SealedSegment,
-    SearchParams, SearchSpec, SegmentCentroids, SegmentFile, SegmentStats, build_index,
+    Compression, GrowingSegment, IndexBuild, IndexFile, KeySet, QuerySpec, RangedFiles,
+    SealedSegment, SearchParams, SearchSpec, SegmentCentroids, SegmentFile, SegmentStats,
+    build_index,
 };
 use holdfast_types::{
-    CollectionSchema, DataType, FieldId, FileRole, IndexId, Lsn, Metric, Namespace, PartitionId,
-    Pk, PkList, RowIdx, SegmentId, Timestamp,
+    CollectionSchema, DataType, FieldId, FileRole, FunctionId, FunctionKind, FunctionSchema,
+    IndexId, Lsn, Metric, Namespace, PartitionId, Pk, PkList, RowIdx, SegmentId, Timestamp,
 };
 
 use crate::{checksums, edits, ranged, sample};
@@ -27,8 +28,7 @@ struct Valid {
 
 const ROWS: i64 = 70;
 
-fn valid(key: DataType) -> Valid {
-    let schema = sample::schema(key);
+fn valid(schema: Arc<CollectionSchema>, compression: Compression) -> Valid {
     let growing = GrowingSegment::new(SegmentId(1), 0, PartitionId(1), Arc::clone(&schema));
     let rows = sample::rows(&schema, ROWS);
     growing
@@ -43,7 +43,7 @@ fn valid(key: DataType) -> Valid {
         .append(&rows.slice(5, 2), Timestamp(30), Lsn(2))
         .expect("the rows are of the schema");
     let files = growing
-        .seal(&Cancel::new())
+        .seal(compression, &Cancel::new())
         .expect("the rows can be written")
         .files;
     let sealed = open(&schema, files.clone(), Vec::new()).expect("what was written can be read");
@@ -95,8 +95,28 @@ fn valid(key: DataType) -> Valid {
     }
 }
 
-static VALID: LazyLock<[Valid; 2]> =
-    LazyLock::new(|| [DataType::Int64, DataType::VarChar].map(valid));
+static VALID: LazyLock<[Valid; 2]> = LazyLock::new(|| {
+    [DataType::Int64, DataType::VarChar].map(|key| valid(sample::schema(key), Compression::Off))
+});
+
+/// A segment with compressed texts and documents. Its sparse vectors are the packed terms of the texts.
+static COMPRESSED: LazyLock<Valid> = LazyLock::new(|| {
+    let mut schema = Arc::unwrap_or_clone(sample::schema(DataType::Int64));
+    let text = schema.fields.iter_mut().find(|field| field.name == "text");
+    let text = text.expect("the schema has it");
+    text.type_params = vec![("enable_analyzer".to_owned(), "true".to_owned())];
+    let input = text.id;
+    schema.functions.push(FunctionSchema {
+        id: FunctionId(1),
+        name: "bm25".to_owned(),
+        description: String::new(),
+        kind: FunctionKind::Bm25,
+        input,
+        output: sample::SPARSE,
+        params: Vec::new(),
+    });
+    valid(Arc::new(schema), Compression::Always)
+});
 
 fn open(
     schema: &Arc<CollectionSchema>,
@@ -203,9 +223,13 @@ fn open_with(input: &[u8], part: impl Fn(&Valid, u8) -> usize) {
         return;
     };
     let valid = &VALID[usize::from(which & 1)];
+    open_edited(valid, part(valid, which >> 1), input);
+}
+
+/// Opens `valid` with the input in place of the file, or index file, with this number.
+fn open_edited(valid: &Valid, part: usize, input: &[u8]) {
     let mut files = valid.files.clone();
     let mut indexes = valid.indexes.clone();
-    let part = part(valid, which >> 1);
     if let Some(file) = files.get_mut(part) {
         let repair = match file.role {
             FileRole::Columns | FileRole::Vector(_) => checksums::arrow,
@@ -241,6 +265,15 @@ fn with_role(role: FileRole) -> impl Fn(&Valid, u8) -> usize {
 /// The file of scalar columns.
 pub fn columns(input: &[u8]) {
     open_with(input, with_role(FileRole::Columns));
+}
+
+/// A file with compressed texts, or one with packed terms.
+pub fn compressed(input: &[u8]) {
+    if let Some((&which, input)) = input.split_first() {
+        let role = [FileRole::Columns, FileRole::Vector(sample::SPARSE)][usize::from(which & 1)];
+        assert_eq!(COMPRESSED.stats.saved_bytes.len(), 2);
+        open_edited(&COMPRESSED, with_role(role)(&COMPRESSED, 0), input);
+    }
 }
 
 /// The file of deletes.

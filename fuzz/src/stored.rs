@@ -66,6 +66,7 @@ static MANIFEST: LazyLock<Vec<u8>> = LazyLock::new(|| {
             partition: PartitionId(2),
             rows: 10,
             bytes: 40,
+            saved_bytes: Vec::new(),
             min_ts: Timestamp(100),
             max_ts: Timestamp(200),
             bounds: holdfast_storage::StoredBounds::of_keys(Pk::Int(-5), Pk::Int(5)),

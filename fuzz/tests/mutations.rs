@@ -249,6 +249,7 @@ targets! {
     journal_record: Form::Edits { head: 1 };
     journal_open: Form::Edits { head: 1 };
     segment_columns: Form::Edits { head: 1 };
+    segment_compressed: Form::Edits { head: 1 };
     segment_keys: Form::Edits { head: 1 };
     segment_placement: Form::Edits { head: 0 };
     segment_deletes: Form::Edits { head: 1 };

@@ -8,6 +8,7 @@ import os
 from contextlib import closing
 
 import pytest
+from erasure import AT_ONCE
 from files import files_with
 from pymilvus import DataType, MilvusClient
 from server import wait_until
@@ -15,21 +16,7 @@ from server import wait_until
 pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
 
 WITH_LOGS = "HOLDFAST_ERASURE_OF_LOGS" in os.environ
-SETTINGS = {
-    "HOLDFAST_RECOVERY__WINDOW": "1s",
-    "HOLDFAST_COORDINATOR__ERASE_AFTER": "1s",
-    "HOLDFAST_COORDINATOR__DEAD_ROWS_RETENTION": "1s",
-    "HOLDFAST_COORDINATOR__SCHEDULING_INTERVAL": "200ms",
-    "HOLDFAST_COORDINATOR__GC_GRACE": "3s",
-    "HOLDFAST_COORDINATOR__GC_INTERVAL": "200ms",
-    # No other rule rewrites a segment.
-    "HOLDFAST_COORDINATOR__DEAD_FRACTION_MAX": "1.0",
-    "HOLDFAST_STREAM_NODE__LINGER": "200ms",
-    "HOLDFAST_STREAM_NODE__ARCHIVE": str(WITH_LOGS).lower(),
-    "HOLDFAST_STREAM_NODE__ARCHIVE_CLEANUP_INTERVAL": "200ms",
-    "HOLDFAST_WAL__FILE_AGE_MAX": "1s",
-    "HOLDFAST_WAL__SEGMENT_BYTES": "65536",
-}
+SETTINGS = AT_ONCE | {"HOLDFAST_STREAM_NODE__ARCHIVE": str(WITH_LOGS).lower()}
 
 
 def rows(prefix: str, count: int) -> list[dict]:

@@ -21,8 +21,8 @@ use holdfast_storage::{
     Uncommitted,
 };
 use holdfast_types::{
-    ChannelId, CollectionId, Failure, IndexId, Lsn, Namespace, PartitionId, SegmentId, ShardId,
-    Timestamp, shell::operand,
+    ChannelId, CollectionId, Failure, IndexId, Lsn, Namespace, NewFeature, PartitionId, SegmentId,
+    ShardId, Timestamp, shell::operand,
 };
 
 use crate::{
@@ -256,6 +256,11 @@ impl RestoreTarget {
         placement: &Placement,
     ) -> Result<CollectionMeta, Failure> {
         let meta = source.meta;
+        let mut manifests = source.manifests.iter().flatten();
+        if manifests.any(|manifest| manifest.has_compressed_files()) {
+            let level = self.catalog.snapshot().format_level();
+            level.check(NewFeature::CompressedSegmentFiles)?;
+        }
         // A generated key that already exists in the collection would overwrite its row.
         let generates_keys = meta.moment.is_none() && meta.schema.fields.iter().any(|f| f.auto_id);
         let floor = if generates_keys {

@@ -7,7 +7,7 @@ use holdfast_meta::CollectionMeta;
 use holdfast_runtime::{Clock, CpuPool, Reservation};
 use holdfast_scan::Cancel;
 use holdfast_segment::{
-    GrowingSegment, SealPlan, SealedRows, SegmentFile, SegmentFiles, SegmentSize,
+    Compression, GrowingSegment, SealPlan, SealedRows, SegmentFile, SegmentFiles, SegmentSize,
 };
 use holdfast_storage::{Bounds, FileEntry, SegmentEntry, Store};
 use holdfast_types::{Failure, Lsn, Sector, SegmentId, Timestamp};
@@ -47,7 +47,8 @@ pub struct StoredSegments {
 pub struct SegmentWriter<'w> {
     /// The definition of the shard's collection.
     pub meta: &'w CollectionMeta,
-
+    /// Whether the files are compressed, see [`holdfast_scan::compression`].
+    pub compression: Compression,
     /// The maximum size of a segment.
     pub size: SegmentSize,
     /// Which rows are written.
@@ -83,6 +84,7 @@ impl SegmentWriter<'_> {
         let mut stored = StoredSegments::default();
         let rows = self.rows;
         let size = self.size;
+        let compression = self.compression;
         for group in groups {
             let first = S::borrow(&group[0]);
             let mut source = Some(first.id());
@@ -97,7 +99,10 @@ impl SegmentWriter<'_> {
                 let id = sink.segment_id(source.take()).await?;
                 let _memory = sink.reserve(SEGMENT_COPIES * bytes).await?;
                 let plan = Arc::clone(&plan);
-                let write = move || (plan.write(part, &Cancel::new()), plan.partitions(part));
+                let write = move || {
+                    let files = plan.write(part, compression, &Cancel::new());
+                    (files, plan.partitions(part))
+                };
                 let (written, partitions) = self.pool.run(write).await?;
                 let SegmentFiles { files, stats } = written?;
                 let Some(stats) = stats else { continue };
@@ -113,6 +118,7 @@ impl SegmentWriter<'_> {
                     mixed: Vec::new(),
                     rows: stats.rows,
                     bytes: stats.bytes,
+                    saved_bytes: stats.saved_bytes,
                     min_ts: stats.min_ts,
                     max_ts: stats.max_ts,
                     bounds: self.store.stored_bounds(&files, bounds).await?,

@@ -30,6 +30,12 @@ impl CollectionMeta {
         own.unwrap_or(self.defaults.divides_by_vector)
     }
 
+    /// Whether new segments of the collection have compressed texts, documents and terms.
+    #[must_use]
+    pub fn is_compressed(&self) -> bool {
+        self.properties.switch(COMPRESSION).unwrap_or(true)
+    }
+
     /// The collection's own deadline for erasure, if it has one.
     #[must_use]
     pub fn erase_after(&self) -> Option<Duration> {

@@ -32,6 +32,8 @@ const REPLACING_VERSION: u32 = 4;
 const ENCRYPTED_VERSION: u32 = 5;
 /// The version of a manifest that [has placed segments](Manifest::has_placed_segments).
 const PLACED_VERSION: u32 = 6;
+/// The version of a manifest that [has compressed files](Manifest::has_compressed_files).
+const COMPRESSED_VERSION: u32 = 7;
 
 /// Which manifest of a shard is the newest.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,6 +48,7 @@ pub(crate) struct Pointer {
 pub fn encode_manifest(manifest: &Manifest) -> Bytes {
     let message = manifest_to_wire(manifest).encode_to_vec();
     let version = match manifest.ancestors().is_empty() {
+        _ if manifest.has_compressed_files() => COMPRESSED_VERSION,
         _ if manifest.has_placed_segments() => PLACED_VERSION,
         _ if manifest.is_encrypted() || !manifest.parked.is_empty() => ENCRYPTED_VERSION,
         _ if manifest.has_replacements() => REPLACING_VERSION,
@@ -62,8 +65,8 @@ pub fn encode_manifest(manifest: &Manifest) -> Bytes {
 /// A message that says what is wrong.
 pub fn decode_manifest(bytes: &Bytes) -> Result<Manifest, String> {
     let version = match envelope::claimed_version(bytes) {
-        Some(version @ FORMAT_VERSION..=ENCRYPTED_VERSION) => version,
-        _ => PLACED_VERSION,
+        Some(version @ FORMAT_VERSION..=PLACED_VERSION) => version,
+        _ => COMPRESSED_VERSION,
     };
     let payload = envelope::open(MANIFEST_MAGIC, version, bytes)?;
     let message = wire::Manifest::decode(payload).map_err(|e| e.to_string())?;
@@ -222,6 +225,7 @@ pub(crate) fn segment_to_wire(segment: &SegmentEntry) -> wire::Segment {
         mixed,
         rows,
         bytes,
+        saved_bytes,
         min_ts,
         max_ts,
         bounds,
@@ -262,7 +266,9 @@ pub(crate) fn segment_to_wire(segment: &SegmentEntry) -> wire::Segment {
         encrypted_bounds,
         deletes_lsn: deletes_lsn.0,
         deleted_rows: *deleted_rows,
-        files: files.iter().map(file_to_wire).collect(),
+        files: (files.iter())
+            .map(|file| file_to_wire(file, saved_bytes))
+            .collect(),
         indexes: indexes.iter().map(index_to_wire).collect(),
         level: *level,
         clustering_run: clustering_run.map(|id| id.0),
@@ -308,6 +314,10 @@ pub(crate) fn segment_from_wire(message: wire::Segment) -> Result<SegmentEntry, 
         // A copy, so that an entry does not keep its first manifest in memory.
         StoredBounds::Encrypted(Bytes::copy_from_slice(&encrypted_bounds))
     };
+    let saved: Vec<Option<u64>> = files.iter().map(|file| file.saved_bytes).collect();
+    let files = all(files, file_from_wire)?;
+    let saved = files.iter().zip(saved);
+    let saved_bytes = saved.filter_map(|(file, bytes)| Some((file.role, bytes?)));
     Ok(SegmentEntry {
         id: SegmentId(id),
         partition: PartitionId(partition),
@@ -316,12 +326,13 @@ pub(crate) fn segment_from_wire(message: wire::Segment) -> Result<SegmentEntry, 
             .collect(),
         rows,
         bytes,
+        saved_bytes: saved_bytes.collect(),
         min_ts: Timestamp(min_ts),
         max_ts: Timestamp(max_ts),
         bounds,
         deletes_lsn: Lsn(deletes_lsn),
         deleted_rows,
-        files: all(files, file_from_wire)?,
+        files,
         indexes: all(indexes, index_from_wire)?,
         level,
         clustering_run: clustering_run.map(SegmentId),
@@ -378,7 +389,7 @@ fn deciles_from_wire(message: wire::TimeDeciles) -> Result<TimeDeciles, String> 
     }
 }
 
-fn file_to_wire(file: &FileEntry) -> wire::File {
+fn file_to_wire(file: &FileEntry, saved_bytes: &[(FileRole, u64)]) -> wire::File {
     use wire::file::Role;
     let FileEntry { role, object } = file;
     wire::File {
@@ -390,13 +401,18 @@ fn file_to_wire(file: &FileEntry) -> wire::File {
             FileRole::Namespaces => Role::Namespaces(wire::Unit {}),
             FileRole::Centroids => Role::Centroids(wire::Unit {}),
         }),
+        saved_bytes: (saved_bytes.iter()).find_map(|(of, bytes)| (of == role).then_some(*bytes)),
         object: Some(object_to_wire(object)),
     }
 }
 
 fn file_from_wire(message: wire::File) -> Result<FileEntry, String> {
     use wire::file::Role;
-    let wire::File { role, object } = message;
+    let wire::File {
+        role,
+        object,
+        saved_bytes: _,
+    } = message;
     Ok(FileEntry {
         role: match role.ok_or("a file has no role that this release knows")? {
             Role::Columns(wire::Unit {}) => FileRole::Columns,

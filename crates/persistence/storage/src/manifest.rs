@@ -70,6 +70,9 @@ pub struct SegmentEntry {
     pub rows: u64,
     /// Bytes of all files, without indexes.
     pub bytes: u64,
+    /// The files that have compressed columns, in the order of `files`, each with the bytes that
+    /// this saves.
+    pub saved_bytes: Vec<(FileRole, u64)>,
     /// Smallest timestamp of a row.
     pub min_ts: Timestamp,
     /// Largest timestamp of a row.
@@ -239,6 +242,12 @@ impl Manifest {
         })
     }
 
+    /// Whether a segment has compressed columns.
+    #[must_use]
+    pub fn has_compressed_files(&self) -> bool {
+        self.segments.iter().any(|it| !it.saved_bytes.is_empty())
+    }
+
     /// Whether the manifest names an encrypted object.
     #[must_use]
     pub fn is_encrypted(&self) -> bool {
@@ -269,6 +278,29 @@ impl SegmentEntry {
     #[must_use]
     pub fn file(&self, role: FileRole) -> Option<&FileEntry> {
         self.files.iter().find(|file| file.role == role)
+    }
+
+    /// The bytes that all files would take without compression. Merges and index builds are planned
+    /// by this size, because it is what they hold in memory.
+    #[must_use]
+    pub fn uncompressed_bytes(&self) -> u64 {
+        let saved = self.saved_bytes.iter().map(|(_, bytes)| *bytes);
+        saved.fold(self.bytes, u64::saturating_add)
+    }
+
+    /// Like [`Self::uncompressed_bytes`], for the file with this role. 0 if there is none.
+    #[must_use]
+    pub fn uncompressed_file_bytes(&self, role: FileRole) -> u64 {
+        let files = self.files.iter().filter(|file| file.role == role);
+        let sizes = files.map(|file| file.object.size);
+        sizes.fold(self.bytes_saved_in(role), u64::saturating_add)
+    }
+
+    /// The bytes that compression saves in the file with this role.
+    #[must_use]
+    pub fn bytes_saved_in(&self, role: FileRole) -> u64 {
+        let saved = self.saved_bytes.iter().filter(|(of, _)| *of == role);
+        saved.map(|(_, bytes)| *bytes).fold(0, u64::saturating_add)
     }
 
     /// Whether the segment has rows of several partitions.

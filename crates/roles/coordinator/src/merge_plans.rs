@@ -335,7 +335,11 @@ fn pack(
 /// The bytes of each field with sparse vectors. A segment that lacks the output of a function gets
 /// it when it is rewritten.
 fn sparse_bytes(entry: &SegmentEntry, fields: &Fields) -> Vec<u64> {
-    let file = |role: FileRole| entry.file(role).map(|file| file.object.size);
+    let file = |role: FileRole| {
+        entry
+            .file(role)
+            .map(|_| entry.uncompressed_file_bytes(role))
+    };
     let bytes = |field: &FieldId| match file(FileRole::Vector(*field)) {
         Some(bytes) => bytes,
         None if fields.outputs.contains(field) => {
@@ -349,7 +353,7 @@ fn sparse_bytes(entry: &SegmentEntry, fields: &Fields) -> Vec<u64> {
 
 fn live_bytes(entry: &SegmentEntry) -> u64 {
     let live = u128::from(entry.live_rows());
-    let bytes = u128::from(entry.bytes) * live / u128::from(entry.rows.max(1));
+    let bytes = u128::from(entry.uncompressed_bytes()) * live / u128::from(entry.rows.max(1));
     u64::try_from(bytes).unwrap_or(u64::MAX)
 }
 

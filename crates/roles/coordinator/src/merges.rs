@@ -203,7 +203,7 @@ impl CoordinatorService {
         dead_rows: &DeadRows,
     ) -> Option<(Requester, PlannedMerge)> {
         let segments = manifests.iter().flat_map(|m| &m.segments);
-        let large = segments.filter(|s| s.bytes / 2 > self.options.segment_bytes);
+        let large = segments.filter(|s| s.uncompressed_bytes() / 2 > self.options.segment_bytes);
         let large: HashSet<SegmentId> = large.map(|s| s.id).collect();
         let merges = self.worthwhile_merges(meta, manifests, Mode::Automatic, dead_rows);
         let mut rewrite = None;

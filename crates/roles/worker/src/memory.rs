@@ -33,10 +33,10 @@ const MERGE_BUFFERS: u64 = 32 << 20;
 pub(crate) fn of_merge(schema: &CollectionSchema, sources: &[SegmentEntry]) -> u64 {
     let each = sources.iter().map(|source| {
         source.rows * MERGED_ROW
-            + KEY_COPIES * file_bytes(source, FileRole::Keys)
+            + KEY_COPIES * source.uncompressed_file_bytes(FileRole::Keys)
             + of_missing_outputs(schema, source)
     });
-    let bytes: u64 = sources.iter().map(|source| source.bytes).sum();
+    let bytes: u64 = sources.iter().map(SegmentEntry::uncompressed_bytes).sum();
     each.sum::<u64>() + bytes.min(MERGE_BUFFERS)
 }
 
@@ -54,18 +54,22 @@ pub(crate) fn of_index_build(
         }
         IndexBuild::Ivf { params, .. } => of_ivf(*params, field, vectors),
         IndexBuild::Sparse | IndexBuild::SparseBm25 => {
-            let entries = file_bytes(segment, FileRole::Vector(field.id)) / SPARSE_ENTRY;
-            sparse_build_memory(segment.rows, entries)
+            let role = FileRole::Vector(field.id);
+            let bytes = segment.uncompressed_file_bytes(role);
+            // Packed terms are unpacked into a buffer, which may be half empty.
+            let is_packed = segment.bytes_saved_in(role) > 0;
+            let unpacked = if is_packed { 2 * bytes } else { 0 };
+            sparse_build_memory(segment.rows, bytes / SPARSE_ENTRY) + unpacked
         }
         IndexBuild::Prefilter(_) => {
             let longest = field.max_length.map_or(u64::MAX, u64::from);
-            let columns = file_bytes(segment, FileRole::Columns);
+            let columns = segment.uncompressed_file_bytes(FileRole::Columns);
             PREFILTER_COPIES * columns.min(longest.saturating_mul(segment.rows))
         }
         IndexBuild::MinHash(params) => MINHASH_BAND * vectors * u64::from(params.bands),
         IndexBuild::RTree => RTREE_ROW * segment.rows,
         IndexBuild::Scalar(_) | IndexBuild::JsonPath { .. } | IndexBuild::Text => {
-            COPIES * file_bytes(segment, FileRole::Columns)
+            COPIES * segment.uncompressed_file_bytes(FileRole::Columns)
         }
     }
 }
@@ -97,14 +101,9 @@ pub(crate) fn of_missing_outputs(schema: &CollectionSchema, segment: &SegmentEnt
     let missing = outputs.filter(|output| !has(FileRole::Vector(output.id)));
     let bytes = missing.map(|output| match output.vector_bytes() {
         Some(bytes) => segment.rows * bytes as u64,
-        None => file_bytes(segment, FileRole::Columns),
+        None => segment.uncompressed_file_bytes(FileRole::Columns),
     });
     2 * bytes.sum::<u64>()
-}
-
-fn file_bytes(segment: &SegmentEntry, role: FileRole) -> u64 {
-    let files = segment.files.iter().filter(|file| file.role == role);
-    files.map(|file| file.object.size).sum()
 }
 
 /// The failure of a job that gets no memory. If the job can never fit, the message says what to

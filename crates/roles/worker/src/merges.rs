@@ -129,7 +129,7 @@ impl WorkerService {
         let is_dividing = dividing.is_some();
         let needed = memory::of_merge(&meta.schema, &sources);
         // Narrow rows take more memory than disk. A merge that drops most of them must not wait for that.
-        let stored: u64 = sources.iter().map(|s| s.bytes).sum();
+        let stored: u64 = sources.iter().map(SegmentEntry::uncompressed_bytes).sum();
         let mut memory = self.reserve_for_merge(needed.min(stored)).await?;
         let segments = match self.open_sources(store, &sources, &meta).await {
             Ok(segments) => segments,
@@ -355,6 +355,7 @@ impl WorkerService {
             mixed: Vec::new(),
             rows: stats.rows,
             bytes: stats.bytes,
+            saved_bytes: stats.saved_bytes,
             min_ts: stats.min_ts,
             max_ts: stats.max_ts,
             bounds: self.parts.store.stored_bounds(&stored, bounds).await?,

@@ -76,7 +76,7 @@ pub use search::{
 pub use sign_scan::{ScannedColumn, SignCodes, SignEncoder, SignScan, has_sign_codes};
 pub use sparse::{
     SparseIndex, SparseScoring, SparseValues, TermStatistics, build_sparse, flat_sparse_search,
-    flat_term_statistics, sparse_build_memory,
+    flat_term_statistics, sparse_build_memory, sparse_distances,
 };
 pub use vectors::{
     BadSparseRows, QueryMismatch, QueryVector, SparseOffsets, SparseRows, VectorData,

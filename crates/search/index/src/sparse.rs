@@ -76,6 +76,19 @@ impl std::fmt::Debug for SparseIndex {
     }
 }
 
+/// The exact distances between a query and the vectors at these positions.
+#[must_use]
+pub fn sparse_distances(
+    rows: &crate::SparseRows<'_>,
+    query: &[(u32, f32)],
+    scoring: SparseScoring,
+    positions: &[u32],
+) -> Vec<f32> {
+    let mut scorer = RowScorer::new(query, scoring);
+    let distance = |at: &u32| ordered(-scorer.score(rows.row(*at as usize)));
+    positions.iter().map(distance).collect()
+}
+
 impl SparseIndex {
     /// Opens an index.
     ///
@@ -183,6 +196,35 @@ impl SparseIndex {
         let VectorData::Sparse(rows) = data else {
             unreachable!("fits compared the types")
         };
+        let distances = |at: &[u32]| Ok(sparse_distances(rows, query, scoring, at));
+        self.search_by_ranges(
+            distances, query, scoring, k, drop_ratio, allow, within, cancel,
+        )
+    }
+
+    /// Like [`Self::search`], for vectors that are not all in memory. `distances` returns the exact
+    /// distances of the vectors at some positions, see [`sparse_distances`].
+    ///
+    /// # Errors
+    /// [`Cancelled`] soon after `cancel` is set; those of `distances`.
+    ///
+    /// # Panics
+    /// If `scoring` does not suit the index's [`Self::values`].
+    #[expect(
+        clippy::too_many_arguments,
+        reason = "a search needs all of these, and callers have them separately"
+    )]
+    pub fn search_by_ranges<E: From<Cancelled>>(
+        &self,
+        distances: impl FnOnce(&[u32]) -> Result<Vec<f32>, E>,
+        query: &[(u32, f32)],
+        scoring: SparseScoring,
+        k: usize,
+        drop_ratio: f32,
+        allow: AllowedRows<'_>,
+        within: &DistanceRange,
+        cancel: &Cancel,
+    ) -> Result<Vec<Neighbor>, E> {
         cancel.check()?;
         if k == 0 {
             return Ok(Vec::new());
@@ -203,9 +245,9 @@ impl SparseIndex {
         };
         let mut hits = self.candidates(&kept, scoring, request)?;
         if !exact {
-            let mut scorer = RowScorer::new(query, scoring);
-            for hit in &mut hits {
-                hit.distance = ordered(-scorer.score(rows.row(hit.row as usize)));
+            let positions: Vec<u32> = hits.iter().map(|hit| hit.row).collect();
+            for (hit, distance) in hits.iter_mut().zip(distances(&positions)?) {
+                hit.distance = distance;
             }
             hits.retain(|hit| hit.distance != 0.0 && within.contains(hit.distance));
         }

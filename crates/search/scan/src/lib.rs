@@ -19,10 +19,12 @@
 //! | [`ranges`]     | opens and reads segments of which the cache has only some blocks           |
 //! | [`deletes`]    | another Deletes file for a stored segment                                  |
 //! | [`index_kind`] | how a segment builds an index of the catalog, and what a manifest calls it |
+//! | [`compression`](mod@compression) | whether new segments are compressed                  |
 //! | [`segment_size`] | how large a segment may be within the memory budget                      |
 
 mod best_hits;
 mod centroids;
+mod compression;
 mod deletes;
 mod fan_out;
 mod index_kind;
@@ -39,6 +41,7 @@ mod summarize;
 mod waves;
 
 pub use centroids::read_centroids;
+pub use compression::compression;
 pub use deletes::DeletesAt;
 pub use fan_out::{count, fetch, term_statistics};
 pub use holdfast_index::{Cancel, GraphBuilder};

@@ -102,7 +102,24 @@ pub async fn open_segment(
             Ok::<_, Failure>(segment)
         })
         .await??;
+    check_saved_bytes(entry, &segment)?;
     Ok(Arc::new(segment))
+}
+
+/// Checks that no file decompresses to more than its manifest says, because merges and index builds
+/// reserve their memory by the manifest.
+fn check_saved_bytes(entry: &SegmentEntry, segment: &SealedSegment) -> Result<(), Failure> {
+    for &(role, saved) in &segment.stats().saved_bytes {
+        if let Some(file) = entry
+            .file(role)
+            .filter(|_| saved > entry.bytes_saved_in(role))
+        {
+            let path = &file.object.path;
+            let problem = format!("{path} decompresses to more bytes than its manifest says");
+            return Err(Failure::new(Code::Corrupt, problem));
+        }
+    }
+    Ok(())
 }
 
 /// Opens a segment without indexes, for work that must get done whatever the size of the cache. If the

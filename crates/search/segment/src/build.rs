@@ -136,7 +136,8 @@ fn build_from(
             calibrate_ivf(lists, &data, cancel)?
         }
         IndexBuild::Sparse | IndexBuild::SparseBm25 => {
-            let column = segment.vectors(field).map_err(|e| column_error(&e))?;
+            let column = segment.vectors(field).and_then(VectorColumn::loaded);
+            let column = column.map_err(|e| column_error(&e))?;
             match column.data().map_err(|e| column_error(&e))? {
                 VectorData::Sparse(rows) => {
                     let values = match build {
@@ -236,14 +237,19 @@ fn build_terms(
     add: impl Fn(&mut TextIndexBuilder, u32, &str),
 ) -> Result<Vec<u8>, BuildError> {
     let mut builder = TextIndexBuilder::new();
-    for (base, batch) in segment.batches() {
-        let column = column(&batch, schema, field).map_err(|e| column_error(&e))?;
-        let texts: &StringArray = downcast(&*column).map_err(|e| column_error(&e))?;
-        for row in 0..texts.len() {
-            if texts.is_valid(row) {
-                add(&mut builder, (base + row) as u32, texts.value(row));
+    let mut row = 0;
+    for (_, batch) in segment.batches() {
+        let stored = column(&batch, schema, field).map_err(|e| column_error(&e))?;
+        for part in segment.compressed().decompress_in_parts(field, stored) {
+            let part = part.map_err(|e| column_error(&e))?;
+            let texts: &StringArray = downcast(&*part).map_err(|e| column_error(&e))?;
+            for text in texts {
+                if let Some(text) = text {
+                    add(&mut builder, row, text);
+                }
+                row += 1;
+                cancel.check()?;
             }
-            cancel.check()?;
         }
     }
     Ok(builder.finish(segment.len()))

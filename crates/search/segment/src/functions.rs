@@ -164,13 +164,22 @@ pub(crate) fn complete(
         if parts.iter().all(|(_, part)| part.positions() == part.len()) {
             continue;
         }
+        let by = match schema.field_by_id(function.input) {
+            Some(input) if function.kind == FunctionKind::Bm25 => analyzers(input, schema)?.1,
+            _ => None,
+        };
         let steps = source.batches.iter().flat_map(|(base, batch)| {
             let rows = batch.num_rows();
             let firsts = (0..rows).step_by(STEP_ROWS);
             firsts.map(move |at| (base + at, batch.slice(at, STEP_ROWS.min(rows - at))))
         });
         let computed = steps.map(|(base, batch)| {
-            let column = |id| fields::column(&batch, schema, id).ok();
+            let mut inputs = Vec::new();
+            for id in by.into_iter().chain([function.input]) {
+                let stored = fields::column(&batch, schema, id)?;
+                inputs.push((id, source.compressed.decompress(id, stored)?));
+            }
+            let column = |id| Some(Arc::clone(&inputs.iter().find(|it| it.0 == id)?.1));
             // The offsets of an Arrow column have 32 bits.
             let output = function_output(function, schema, column, i32::MAX as usize, cancel)?;
             Ok((base, VectorColumn::from_rows(field, &output)?))

@@ -28,6 +28,7 @@
 //! | `cancel`                     | ends work that nobody waits for                           |
 //! | `file`                       | the file formats; files are verified before they are read |
 //! | `write`                      | writes rows as the files of a segment                     |
+//! | `compression`                | compressed texts, JSON documents and terms                |
 //! | `shredding`                  | columns for the frequent keys of JSON fields              |
 //! | `scratch`                    | builds files and columns in temporary files               |
 //! | `timestamps`                 | gives stored rows their timestamp                         |
@@ -49,6 +50,7 @@ mod built_on_use;
 mod by_element;
 mod cancel;
 mod cell;
+mod compression;
 pub mod error;
 pub mod explain;
 mod fields;
@@ -90,6 +92,7 @@ pub use bounds::{BoundUse, Bounds};
 pub use build::{GraphOptions, MergeSource, build_index, build_merged_index};
 pub use cancel::{CancelOnDrop, cancellable};
 pub use cell::Cell;
+pub use compression::Compression;
 pub use error::{DamagedSegment, SegmentError};
 pub use explain::{Explanation, FilterMethod, FilterStep, Method, SearchWork};
 pub use fields::default_column;

@@ -10,7 +10,7 @@ use holdfast_index::Cancel;
 use holdfast_types::{CollectionSchema, FileRole, PartitionId, Pk, Timestamp, TtlCutoff};
 
 use crate::{
-    Scratch, SealedSegment, SegmentError, SegmentFile, SegmentFiles, file,
+    Compression, Scratch, SealedSegment, SegmentError, SegmentFile, SegmentFiles, file,
     filter::ranges,
     functions,
     growing::DEAD_ROWS_MIN,
@@ -262,11 +262,12 @@ impl Merge {
         &self,
         part: usize,
         scratch: Scratch<'_>,
+        compression: Compression,
         cancel: &Cancel,
     ) -> Result<SegmentFiles, SegmentError> {
         let rows = self.parts.get(part).map_or(&[][..], Vec::as_slice);
-        let mut segment =
-            write::write_with(Some(scratch), &self.schema, &self.sources, rows, cancel)?;
+        let (schema, sources) = (&self.schema, &self.sources);
+        let mut segment = write::write(Some(scratch), schema, sources, rows, compression, cancel)?;
         if let (Some(bytes), Some(stats)) = (self.centroids.get(part), &mut segment.stats) {
             stats.bytes += bytes.len() as u64;
             segment
@@ -307,6 +308,7 @@ fn source(
         .collect::<Result<_, SegmentError>>()?;
     let mut source = Source {
         batches: segment.batches(),
+        compressed: segment.compressed().clone(),
         vectors,
     };
     functions::complete(schema, &mut source, cancel)?;

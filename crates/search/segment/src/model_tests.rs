@@ -10,8 +10,8 @@ use holdfast_types::{
 use proptest::prelude::*;
 
 use crate::{
-    GrowingSegment, Hit, IndexBuild, IndexFile, Merged, QuerySpec, SealedSegment, SearchParams,
-    SearchSpec, TermSpec, build_index,
+    Compression, GrowingSegment, Hit, IndexBuild, IndexFile, Merged, QuerySpec, SealedSegment,
+    SearchParams, SearchSpec, TermSpec, build_index,
     fixture::{
         ID, field, frequencies, growing, keys_of, number, open, pk, predicate, query_spec, rows,
         schema_of, search_spec, vector,
@@ -126,7 +126,10 @@ impl World {
             }
             Op::Delete(keys) => self.delete(keys),
             Op::Seal => {
-                let files = self.growing.seal(&Cancel::new()).unwrap();
+                let files = self
+                    .growing
+                    .seal(Compression::Always, &Cancel::new())
+                    .unwrap();
                 if files.stats.is_some() {
                     self.sealed
                         .push(indexed(&open(&self.schema, self.next_segment, files)));

@@ -6,16 +6,15 @@ use std::{
 };
 
 use arrow_array::{
-    ArrayRef, BinaryArray, FixedSizeBinaryArray, FixedSizeListArray, Float16Array, Float32Array,
-    Int8Array, LargeBinaryArray,
+    ArrayRef, FixedSizeBinaryArray, FixedSizeListArray, Float16Array, Float32Array, Int8Array,
 };
-use arrow_buffer::{Buffer, OffsetBuffer};
+use arrow_buffer::Buffer;
 use arrow_schema::DataType as Arrow;
 use bytes::Bytes;
 use holdfast_index::Cancel;
 use holdfast_types::{FieldSchema, columns};
 
-use crate::{SegmentError, sparse_column, vectors::VectorColumn};
+use crate::{SegmentError, vectors::VectorColumn};
 
 /// Writes the content of a file.
 pub type Fill<'a> = &'a mut dyn FnMut(&mut dyn Write) -> io::Result<()>;
@@ -31,7 +30,7 @@ pub(crate) fn file(
     Ok(scratch(&mut |out| fill(out).map_err(io::Error::other))?)
 }
 
-/// Gathers vectors into one column that is backed by a temporary file. Each of `places` is an index
+/// Gathers dense vectors into one column that is backed by a temporary file. Each of `places` is an index
 /// into `from` and a position in that column.
 pub(crate) fn vectors(
     scratch: Scratch<'_>,
@@ -40,22 +39,6 @@ pub(crate) fn vectors(
     places: &[(usize, usize)],
     cancel: &Cancel,
 ) -> Result<ArrayRef, SegmentError> {
-    if !field.data_type.is_dense_vector() {
-        let from = from
-            .iter()
-            .map(|c| sparse_column::Column::of(&**c.values()));
-        let from: Vec<_> = from.collect::<Result<_, _>>()?;
-        let rows = places.iter();
-        let rows = rows.map(|&(column, at)| from[column].value(at).unwrap_or_default());
-        let values = joined(scratch, rows.clone(), cancel)?;
-        let lengths = rows.map(<[u8]>::len);
-        if values.len() <= sparse_column::SMALL_BYTES_MAX {
-            let offsets = OffsetBuffer::from_lengths(lengths);
-            return Ok(Arc::new(BinaryArray::try_new(offsets, values, None)?));
-        }
-        let offsets = OffsetBuffer::from_lengths(lengths);
-        return Ok(Arc::new(LargeBinaryArray::try_new(offsets, values, None)?));
-    }
     let from = from.iter().map(|column| column.data());
     let from: Vec<_> = from.collect::<Result<_, _>>()?;
     let rows = places

@@ -65,6 +65,7 @@ use holdfast_types::{
 use parking_lot::RwLock;
 use roaring::RoaringBitmap;
 
+pub(crate) use self::plan::SPARSE_INDEX_ROWS_MIN;
 pub use self::{
     candidates::{Candidates, Prefetch, best_of_candidates},
     pruning::rules_out_keys,
@@ -76,6 +77,7 @@ use self::{
 };
 use crate::{
     DamagedSegment, GroupValue, Hit, Holder, IndexFile, SegmentError, SegmentStats,
+    compression::CompressedColumns,
     fields::ReadSchema,
     file::keys::Keys,
     filter::dictionary::Dictionaries,
@@ -99,7 +101,10 @@ struct Core {
     id: SegmentId,
     partition: PartitionId,
     read_schema: ReadSchema,
+    /// The scalar columns as they are stored.
     scalars: Scalars,
+    /// Those of the scalar columns that are compressed.
+    compressed: CompressedColumns,
     /// The vector fields of the schema with which the segment was opened. Fields that the files
     /// lack are null.
     vectors: Vec<(FieldId, VectorColumn)>,
@@ -187,7 +192,10 @@ impl SealedSegment {
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         let filters = FilterCache::bytes_max(self.len());
-        self.core.deletes.read().bytes() + filters + self.head_bytes()
+        self.core.deletes.read().bytes()
+            + filters
+            + self.head_bytes()
+            + self.core.compressed.memory_bytes()
     }
 
     /// The segment's indexes.
@@ -291,6 +299,12 @@ impl SealedSegment {
         self.core.deletes.read().by_row()
     }
 
+    /// The columns that are compressed in [`Self::batches`].
+    pub(crate) fn compressed(&self) -> &CompressedColumns {
+        &self.core.compressed
+    }
+
+    /// The scalar columns as they are stored, in batches with the numbers of their first rows.
     pub(crate) fn batches(&self) -> Vec<(usize, RecordBatch)> {
         let chunks = self.core.scalars.whole().iter();
         chunks
@@ -310,7 +324,8 @@ impl SealedSegment {
         let schema = self.core.read_schema.get();
         let columns = self.core.scalars.columns(&schema, field)?;
         let arrays: Vec<&dyn arrow_array::Array> = columns.iter().map(|c| &**c).collect();
-        Ok(arrow_select::concat::concat(&arrays)?)
+        let stored = arrow_select::concat::concat(&arrays)?;
+        self.core.compressed.decompress(field, stored)
     }
 }
 
@@ -370,7 +385,10 @@ impl Core {
             {
                 Ok(self.keys.column(rows))
             }
-            None => self.scalars.gather(&schema, field, rows),
+            None => {
+                let stored = self.scalars.gather(&schema, field, rows)?;
+                self.compressed.decompress(field, stored)
+            }
             Some(definition) => {
                 let column = self.vectors_or_null(definition)?;
                 crate::vectors::gather(definition, &[(0, &*column)], rows)

@@ -56,18 +56,16 @@ fn column_name(field: FieldId, key: &str) -> String {
         })
 }
 
-/// The keys that are worth a column, among a field's documents in a segment of this many rows.
-pub(crate) fn frequent_keys<'d>(
-    field: FieldId,
-    rows: usize,
-    document: impl Fn(usize) -> &'d str,
-) -> Vec<ShreddedKey> {
-    if rows < ROWS_MIN {
-        return Vec::new();
-    }
+/// The rows of a segment from whose documents the keys are chosen. None if the segment is too small.
+pub(crate) fn sample(rows: usize) -> impl Iterator<Item = usize> {
+    crate::rows::spread(rows).take(if rows < ROWS_MIN { 0 } else { SAMPLE_ROWS })
+}
+
+/// The keys that are worth a column, among the documents of a field's [`sample`].
+pub(crate) fn frequent_keys(field: FieldId, documents: &StringArray) -> Vec<ShreddedKey> {
     let mut counted: BTreeMap<String, (usize, usize)> = BTreeMap::new();
     let mut document_bytes = 0;
-    for document in crate::rows::spread(rows).take(SAMPLE_ROWS).map(document) {
+    for document in documents.iter().flatten() {
         document_bytes += document.len();
         each_member(document, &mut |key, value| {
             let has_room = counted.len() < COUNTED_KEYS_MAX || counted.contains_key(key);

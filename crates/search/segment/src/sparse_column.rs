@@ -1,19 +1,26 @@
 //! Columns of sparse vectors. Their offsets have 32 bits, or 64 if the vectors take 2 GiB or more: a merge can
 //! compute that much for a segment that is older than a BM25 function.
 
-use std::sync::Arc;
+use std::{io::Write, sync::Arc};
 
 use arrow_array::{
     Array, ArrayRef, BinaryArray, GenericBinaryArray, LargeBinaryArray, OffsetSizeTrait,
     builder::GenericBinaryBuilder,
 };
+use arrow_buffer::{Buffer, OffsetBuffer};
 use arrow_schema::DataType as Arrow;
-use holdfast_index::{SparseOffsets, SparseRows};
+use holdfast_index::{Cancel, SparseOffsets, SparseRows};
 
-use crate::{SegmentError, fields::downcast};
+use crate::{
+    SegmentError,
+    compression::terms,
+    fields::downcast,
+    scratch::{self, Scratch},
+    vectors::StoredVectors,
+};
 
 /// Maximum bytes of a column whose offsets have 32 bits.
-pub(crate) const SMALL_BYTES_MAX: usize = i32::MAX as usize;
+const SMALL_BYTES_MAX: usize = i32::MAX as usize;
 
 /// A column of sparse vectors with 32-bit or 64-bit offsets.
 #[derive(Clone, Copy)]
@@ -59,6 +66,62 @@ pub(crate) fn gather(
     places: &[(usize, usize)],
 ) -> Result<ArrayRef, SegmentError> {
     gather_up_to(SMALL_BYTES_MAX, columns, places)
+}
+
+/// Like [`gather`], for stored columns without nulls. The terms of the result are packed if `packs`.
+/// With `scratch`, the result is backed by a temporary file.
+pub(crate) fn rewrite(
+    scratch: Option<Scratch<'_>>,
+    from: &[StoredVectors<'_>],
+    mut places: impl Iterator<Item = (usize, usize)>,
+    packs: bool,
+    cancel: &Cancel,
+) -> Result<ArrayRef, SegmentError> {
+    let columns = from.iter().map(|it| Column::of(it.values));
+    let columns: Vec<Column<'_>> = columns.collect::<Result<_, _>>()?;
+    let mut lengths = Vec::new();
+    let mut converted = Vec::new();
+    let mut write_all = |out: &mut dyn Write| {
+        for (column, row) in places.by_ref() {
+            cancel.check()?;
+            let mut value = columns[column].value(row).unwrap_or_default();
+            if from[column].packed_in.is_some() != packs {
+                converted.clear();
+                match from[column].packed_in {
+                    Some(file) => terms::unpack(file, value, &mut converted)?,
+                    None => terms::pack(value, &mut converted)?,
+                }
+                value = &converted;
+            }
+            lengths.push(value.len());
+            out.write_all(value)?;
+        }
+        Ok(())
+    };
+    let values = match scratch {
+        Some(scratch) => Buffer::from(scratch::file(scratch, write_all)?),
+        None => {
+            let mut values = Vec::new();
+            write_all(&mut values)?;
+            Buffer::from_vec(values)
+        }
+    };
+    if values.len() <= SMALL_BYTES_MAX {
+        let offsets = OffsetBuffer::from_lengths(lengths);
+        return Ok(Arc::new(BinaryArray::try_new(offsets, values, None)?));
+    }
+    let offsets = OffsetBuffer::from_lengths(lengths);
+    Ok(Arc::new(LargeBinaryArray::try_new(offsets, values, None)?))
+}
+
+/// The bytes that packing saves in a column of packed terms, which are in `file`.
+pub(crate) fn saved_bytes(file: &str, packed: &dyn Array) -> Result<u64, SegmentError> {
+    let column = Column::of(packed)?;
+    let mut saved = 0;
+    for row in (0..packed.len()).filter_map(|row| column.value(row)) {
+        saved += terms::unpacked_bytes(file, row)?.saturating_sub(row.len()) as u64;
+    }
+    Ok(saved)
 }
 
 fn gather_up_to(

@@ -424,6 +424,8 @@ pub struct SegmentStats {
     pub rows: u64,
     /// Total size of the files in bytes.
     pub bytes: u64,
+    /// The files that have compressed columns, each with the bytes that this saves.
+    pub saved_bytes: Vec<(FileRole, u64)>,
     /// Timestamp of the oldest row.
     pub min_ts: Timestamp,
     /// Timestamp of the newest row.

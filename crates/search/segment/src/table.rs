@@ -11,6 +11,7 @@ use holdfast_types::{CollectionSchema, FieldId, Pk, columns, schema::TIMESTAMP_F
 
 use crate::{
     SegmentError,
+    compression::texts::{Decompressor, StoredText},
     fields::{self, downcast},
 };
 
@@ -57,13 +58,20 @@ pub(crate) fn gather<P: RowChunk>(
 }
 
 /// The length in bytes of a row's text. `None` if there is no such row, or no such column of texts.
-pub(crate) fn text_bytes<P: RowChunk>(chunks: &[P], field: FieldId, row: u32) -> Option<u64> {
+pub(crate) fn text_bytes<P: RowChunk>(
+    chunks: &[P],
+    field: FieldId,
+    decompressor: Option<&Decompressor>,
+    row: u32,
+) -> Option<u64> {
     let row = row as usize;
     let chunk = chunks[..chunks.partition_point(|chunk| chunk.base() <= row)].last()?;
     let column = columns::column(chunk.scalars(), field)?;
-    let texts = downcast::<StringArray>(&**column).ok()?;
+    let has_texts = decompressor.is_some() || column.as_any().is::<StringArray>();
     let at = row - chunk.base();
-    (at < texts.len()).then(|| texts.value(at).len() as u64)
+    let text =
+        (has_texts && at < column.len()).then(|| StoredText::of(&**column, decompressor, at));
+    Some(text?.len().ok()? as u64)
 }
 
 /// For each row, the index of its chunk and its position in the chunk.

@@ -12,7 +12,7 @@ use holdfast_types::{
 use proptest::{collection::vec, option, prelude::*, sample::select};
 
 use crate::{
-    IndexBuild, IndexFile, QuerySpec, SealedSegment, build_index,
+    Compression, IndexBuild, IndexFile, QuerySpec, SealedSegment, build_index,
     fixture::{self, ID, field, growing, ints_of, open, predicate, query_spec, schema_of},
 };
 
@@ -156,7 +156,7 @@ proptest! {
                 segment.append(&rows, Timestamp(10 + from as u64), Lsn(1 + from as u64)).unwrap();
             }
         }
-        let sealed = open(&schema, 2, segment.seal(&Cancel::new()).unwrap());
+        let sealed = open(&schema, 2, segment.seal(Compression::Off, &Cancel::new()).unwrap());
         let indexed = with_text_index(&sealed);
         let analyzer = Analyzer::new("").unwrap();
         for condition in conditions {
@@ -184,7 +184,11 @@ fn a_text_index_of_other_rows_is_refused() {
         let texts = vec![Some("ant bee".to_owned()); rows];
         let rows = batch(&schema, 0, &texts);
         segment.append(&rows, Timestamp(10), Lsn(1)).unwrap();
-        open(&schema, 2, segment.seal(&Cancel::new()).unwrap())
+        open(
+            &schema,
+            2,
+            segment.seal(Compression::Off, &Cancel::new()).unwrap(),
+        )
     };
     let file = with_text_index(&sealed(5));
     let other = sealed(6);

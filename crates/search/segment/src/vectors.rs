@@ -2,8 +2,8 @@
 
 mod codes;
 pub(crate) mod lists;
-mod ranged;
 mod signs;
+mod windowed;
 
 use std::{borrow::Cow, ops::Range, sync::Arc};
 
@@ -16,14 +16,14 @@ use arrow_schema::DataType as Arrow;
 use arrow_select::{interleave::interleave, take::take};
 use half::{bf16, slice::HalfBitsSliceExt};
 use holdfast_index::{
-    AllowedRows, BitSet, Cancel, IvfIndex, Neighbor, QueryVector, SignCodes, TermStatistics,
-    VectorData, flat_search, flat_search_batch, flat_sparse_search, flat_term_statistics,
-    has_sign_codes,
+    AllowedRows, BitSet, Cancel, IvfIndex, Neighbor, QueryVector, SignCodes, SparseIndex,
+    TermStatistics, VectorData, flat_search, flat_search_batch, flat_sparse_search,
+    flat_term_statistics, has_sign_codes,
 };
 use holdfast_types::{FieldSchema, VectorType, columns};
 use roaring::RoaringBitmap;
 
-use self::ranged::RangedVectors;
+use self::windowed::WindowedVectors;
 pub(crate) use self::{
     codes::LazyCodes,
     lists::Lists,
@@ -42,10 +42,10 @@ pub(crate) struct VectorColumn {
     dim: usize,
     /// The row of each position, ascending. `None` if every row has a vector.
     rows: Option<UInt32Array>,
-    /// One vector per position, without nulls. Empty if the vectors are read by ranges.
+    /// One vector per position, without nulls. Empty if the vectors are read in windows.
     values: ArrayRef,
-    /// The file, if the vectors are read by ranges.
-    ranged: Option<Arc<RangedVectors>>,
+    /// The stored vectors, if they can't be used in place: they are read by ranges, or are packed terms.
+    windowed: Option<Arc<WindowedVectors>>,
     /// For bfloat16, the values as 16-bit numbers, because Arrow has no such type and stores bytes.
     bits: Option<ScalarBuffer<u16>>,
     /// Number of rows, null ones included.
@@ -55,6 +55,14 @@ pub(crate) struct VectorColumn {
     /// The 1-bit codes by which scans rule out rows, with or without an index. `None` for vectors
     /// that have none or are read by ranges, and in a slice, which lasts only for one read.
     signs: Option<SignCodes>,
+}
+
+/// The vectors of a column that is in memory or mapped, without nulls.
+#[derive(Clone, Copy)]
+pub(crate) struct StoredVectors<'a> {
+    pub(crate) values: &'a dyn Array,
+    /// The name of the file, if the values are packed terms.
+    pub(crate) packed_in: Option<&'a str>,
 }
 
 impl VectorColumn {
@@ -123,7 +131,7 @@ impl VectorColumn {
             bits: half_bits(data_type, &*values)?,
             rows,
             values,
-            ranged: None,
+            windowed: None,
             len,
             lists: None,
             signs: has_sign_codes(data_type, dim).then(SignCodes::default),
@@ -160,7 +168,7 @@ impl VectorColumn {
                 .map_or(row, |all| all.partition_point(|it| (*it as usize) < row))
         };
         let positions = position(rows.start)..position(rows.end);
-        let in_memory = if self.is_ranged() {
+        let in_memory = if self.is_windowed() {
             0..0
         } else {
             positions.clone()
@@ -181,10 +189,10 @@ impl VectorColumn {
                 .bits
                 .as_ref()
                 .map(|bits| bits.slice(in_memory.start * self.dim, in_memory.len() * self.dim)),
-            ranged: self
-                .ranged
+            windowed: self
+                .windowed
                 .as_ref()
-                .map(|ranged| Arc::new(ranged.slice(positions))),
+                .map(|windowed| Arc::new(windowed.slice(positions))),
             len: rows.len(),
             lists,
             signs: None,
@@ -193,13 +201,18 @@ impl VectorColumn {
 
     /// Number of vectors.
     pub(crate) fn positions(&self) -> usize {
-        let ranged = self.ranged.as_ref();
-        ranged.map_or(self.values.len(), |ranged| ranged.len())
+        let windowed = self.windowed.as_ref();
+        windowed.map_or(self.values.len(), |windowed| windowed.len())
     }
 
     /// Whether an IVF index can be searched with these vectors.
     pub(crate) fn fits(&self, index: &IvfIndex) -> bool {
         index.fits_vectors(self.positions(), self.dim, self.data_type)
+    }
+
+    /// Whether inverted lists can be searched with these vectors.
+    pub(crate) fn fits_sparse(&self, index: &SparseIndex) -> bool {
+        self.data_type == VectorType::Sparse && self.positions() == index.len()
     }
 
     /// The row of each position. `None` if the two are the same.
@@ -210,10 +223,24 @@ impl VectorColumn {
     /// The vectors without nulls.
     ///
     /// # Panics
-    /// If the vectors are read by ranges.
+    /// If the vectors are read in windows.
     pub(crate) fn values(&self) -> &ArrayRef {
-        assert!(!self.is_ranged(), "the vectors are read by ranges");
+        assert!(!self.is_windowed(), "the vectors are read in windows");
         &self.values
+    }
+
+    /// The vectors without nulls, as they are stored.
+    ///
+    /// # Panics
+    /// If the vectors are read by ranges, or are a slice of packed terms.
+    pub(crate) fn stored(&self) -> StoredVectors<'_> {
+        match &self.windowed {
+            Some(windowed) => windowed.stored(),
+            None => StoredVectors {
+                values: &*self.values,
+                packed_in: None,
+            },
+        }
     }
 
     /// The position of a row's vector, if it has one.
@@ -258,13 +285,13 @@ impl VectorColumn {
         Arc::new(BooleanArray::new(BooleanBuffer::new_unset(len), nulls))
     }
 
-    /// Calls `prefetch` with the dense vectors at these positions, unless they are read by ranges.
+    /// Calls `prefetch` with the dense vectors at these positions, unless they are read in windows.
     pub(crate) fn prefetch(
         &self,
         positions: impl Iterator<Item = u32>,
         prefetch: crate::Prefetch<'_>,
     ) {
-        if !self.is_ranged()
+        if !self.is_windowed()
             && let Ok(data) = self.data()
         {
             let positions = positions.filter(|at| (*at as usize) < self.positions());
@@ -274,8 +301,8 @@ impl VectorColumn {
 
     /// The vectors in the form that the `index` crate reads.
     pub(crate) fn data(&self) -> Result<VectorData<'_>, SegmentError> {
-        if self.is_ranged() {
-            let problem = "all vectors of a field are needed, but they are read by ranges";
+        if self.is_windowed() {
+            let problem = "all vectors of a field are needed, but they are read in windows";
             return Err(SegmentError::Internal(problem.to_owned()));
         }
         let dim = self.dim;
@@ -321,8 +348,8 @@ impl VectorColumn {
         k: usize,
         cancel: &Cancel,
     ) -> Result<Vec<Neighbor>, SegmentError> {
-        if let Some(ranged) = &self.ranged {
-            return Ok(self.to_rows(ranged.nearest(query, spec, allow, k, cancel)?));
+        if let Some(windowed) = &self.windowed {
+            return Ok(self.to_rows(windowed.nearest(query, spec, allow, k, cancel)?));
         }
         let within = &spec.within;
         if let (Some(params), QueryVector::Binary(query)) = (spec.params.minhash, query) {
@@ -348,7 +375,9 @@ impl VectorColumn {
         let queries = &*spec.queries;
         let k = spec.top_k;
         let within = &spec.within;
-        if self.is_ranged() || spec.params.minhash.is_some() || self.data_type == VectorType::Sparse
+        if self.is_windowed()
+            || spec.params.minhash.is_some()
+            || self.data_type == VectorType::Sparse
         {
             // All query vectors need the same blocks, so the first error names them all.
             let nearest = |query| self.nearest(query, spec, allow, k, cancel);
@@ -373,9 +402,9 @@ impl VectorColumn {
         visible: Option<&BitSet>,
         cancel: &Cancel,
     ) -> Result<TermStatistics, SegmentError> {
-        if let Some(ranged) = &self.ranged {
+        if let Some(windowed) = &self.windowed {
             let positions = visible.map(|rows| self.allowed_positions(rows));
-            return ranged.term_statistics(terms, positions.as_deref(), cancel);
+            return windowed.term_statistics(terms, positions.as_deref(), cancel);
         }
         let VectorData::Sparse(rows) = self.data()? else {
             return Err(SegmentError::Invalid(format!(
@@ -484,9 +513,9 @@ pub(crate) fn gather(
         return lists::gather(None, field, &from, places, &Cancel::default());
     }
     if let [(0, column)] = parts
-        && let Some(ranged) = &column.ranged
+        && let Some(windowed) = &column.windowed
     {
-        return ranged.gather(column, rows);
+        return windowed.gather(column, rows);
     }
     let null = new_null_array(&arrow_type, 1);
     let mut arrays: Vec<&dyn Array> = parts.iter().map(|(_, part)| &**part.values()).collect();

@@ -43,6 +43,8 @@ pub const COLLECTIONS_MAX: &str = "database.max.collections";
 pub const WINDOW: &str = "recovery.window";
 /// Collection property: whether merges divide large shards by vector.
 pub const DIVIDE_BY_VECTOR: &str = "collection.divide_by_vector";
+/// Collection property: whether new segments have compressed texts, documents and terms.
+pub const COMPRESSION: &str = "collection.compression.enabled";
 /// Collection property: how long deleted rows may stay in a segment, however few they are.
 pub const ERASE_AFTER: &str = "collection.erase_after";
 /// Sets a collection's consistency level.

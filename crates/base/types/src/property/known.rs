@@ -94,6 +94,7 @@ const COLLECTION: &[(&str, Support)] = &[
     (WINDOW, Applied(ValueKind::Window)),
     (ERASE_AFTER, Applied(ValueKind::EraseAfter)),
     (DIVIDE_BY_VECTOR, SWITCH),
+    (COMPRESSION, SWITCH),
     (MMAP, Stored(ValueKind::Bool)),
     (LAZY_LOAD, Applied(ValueKind::Bool)),
     (WARMUP, Applied(ValueKind::Warmup)),

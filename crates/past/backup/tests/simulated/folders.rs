@@ -87,6 +87,7 @@ impl World {
             partition: self.books.partitions[0].id,
             rows: 10,
             bytes: files.iter().map(|file| file.object.size).sum(),
+            saved_bytes: Vec::new(),
             min_ts: Timestamp(3),
             max_ts: Timestamp(4),
             bounds: holdfast_storage::StoredBounds::of_keys(Pk::Int(0), Pk::Int(9)),

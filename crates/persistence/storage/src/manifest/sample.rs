@@ -38,6 +38,7 @@ pub(crate) fn segment(id: i64) -> SegmentEntry {
         partition: PartitionId(2),
         rows: 10,
         bytes: 1_000,
+        saved_bytes: Vec::new(),
         min_ts: Timestamp(100),
         max_ts: Timestamp(200),
         bounds: crate::StoredBounds::of_keys(Pk::Int(-5), Pk::Int(5)),

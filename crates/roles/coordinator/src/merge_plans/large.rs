@@ -202,9 +202,10 @@ impl Goal {
             Self::OneSegment { size_max, dense } => {
                 let is_dense = |role| matches!(role, FileRole::Vector(id) if dense.contains(&id));
                 let others = entry.files.iter().filter(|file| !is_dense(file.role));
-                let others = others.map(|f| f.object.size).fold(0, u64::saturating_add);
+                let others = others.map(|f| entry.uncompressed_file_bytes(f.role));
+                let others = others.fold(0, u64::saturating_add);
                 let bytes_max = options.large_segment_bytes.min(OBJECT_BYTES_MAX);
-                fraction(entry.bytes, bytes_max)
+                fraction(entry.uncompressed_bytes(), bytes_max)
                     .max(fraction(entry.rows, size_max.rows))
                     .max(fraction(others, size_max.bytes))
             }
@@ -213,7 +214,7 @@ impl Goal {
                     Mode::Forced => options.forced_segment_bytes,
                     Mode::Automatic | Mode::Requested => options.large_segment_bytes,
                 };
-                fraction(entry.bytes, bytes_max).max(fraction(entry.rows, *rows_max))
+                fraction(entry.uncompressed_bytes(), bytes_max).max(fraction(entry.rows, *rows_max))
             }
         };
         fill.max(1.0 / SOURCES_MAX as f64)

@@ -422,7 +422,7 @@ impl<'a> Tree<'a> {
 fn bytes(segments: &[&SegmentEntry]) -> u64 {
     segments
         .iter()
-        .map(|entry| entry.bytes)
+        .map(|entry| entry.uncompressed_bytes())
         .fold(0, u64::saturating_add)
 }
 

@@ -63,6 +63,7 @@ pub(crate) fn segment(shard: ShardId, partition: PartitionId, id: i64) -> Segmen
         partition,
         rows: 2_000,
         bytes: 1 << 20,
+        saved_bytes: Vec::new(),
         min_ts: Timestamp::from_unix_ms(1_000),
         max_ts: Timestamp::from_unix_ms(2_000),
         bounds: holdfast_storage::StoredBounds::of_keys(Pk::Int(0), Pk::Int(1)),

@@ -115,6 +115,7 @@ fn version(shard: &ServedShard, covers: u64) -> Arc<View> {
         partition: PartitionId(1),
         rows: 1,
         bytes: 1,
+        saved_bytes: Vec::new(),
         min_ts: Timestamp(1),
         max_ts: Timestamp(1),
         bounds: holdfast_storage::StoredBounds::of_keys(Pk::Int(7), Pk::Int(7)),

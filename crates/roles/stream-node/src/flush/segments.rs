@@ -83,7 +83,7 @@ impl Flusher {
         let writer = SegmentWriter {
             store: self.store(),
             meta,
-
+            compression: holdfast_scan::compression(&catalog, meta),
             size,
             rows,
             deletes_lsn,

@@ -86,7 +86,7 @@ impl WorkerService {
         for (number, id) in (0..rows.len()).zip(first..) {
             let mut part = Part {
                 id: SegmentId(id),
-                files: self.write_part(&merging, number).await?,
+                files: self.write_part(meta, &merging, number).await?,
                 indexes: Vec::new(),
             };
             let stats = part.files.stats.as_ref();
@@ -155,6 +155,7 @@ impl WorkerService {
         let together = SegmentEntry {
             rows: rows.iter().sum(),
             files: entries.iter().flat_map(|e| e.files.clone()).collect(),
+            saved_bytes: entries.iter().flat_map(|e| e.saved_bytes.clone()).collect(),
             ..entries[0].clone()
         };
         let largest = rows.iter().copied().max().unwrap_or(0);
@@ -184,17 +185,20 @@ impl WorkerService {
 
     async fn write_part(
         &self,
+        meta: &CollectionMeta,
         merging: &Arc<Merging>,
         number: usize,
     ) -> Result<SegmentFiles, Failure> {
         let merging = Arc::clone(merging);
         let store = Arc::clone(&self.parts.store);
+        let compression = holdfast_scan::compression(&self.parts.catalog.snapshot(), meta);
         let cancel = CancelOnDrop::new();
         let flag = cancel.flag();
         let writing = self.parts.pool.run(move || {
             let files = merging.rows.write(
                 number,
                 &|fill| store.scratch(merging.collection, fill),
+                compression,
                 &flag,
             )?;
             merging.check_intact().map(|()| files)

@@ -156,6 +156,7 @@ pub async fn open_by_ranges(
     let stats = SegmentStats {
         rows: entry.rows,
         bytes: entry.bytes,
+        saved_bytes: entry.saved_bytes.clone(),
         min_ts: entry.min_ts,
         max_ts: entry.max_ts,
         pk_min: bounds.pk_min.clone(),

@@ -36,7 +36,7 @@ use std::{cmp::Ordering, fmt, ops::Range};
 use holdfast_index::SpareMemory;
 
 pub(crate) use self::{
-    cache::{Dictionaries, Source},
+    cache::{ColumnParts, Dictionaries, Source},
     groups::GroupingRound,
 };
 use self::{codes::CodeSet, lookup::Lookup, signatures::Signatures};

@@ -78,6 +78,24 @@ impl<'p> TextMatches<'p> {
         Ok(Self(matches))
     }
 
+    /// The fields of a filter, without those that only occur in matches that an index has answered.
+    pub(crate) fn fields_whose_values_are_read(&self, filter: &Predicate) -> Vec<FieldId> {
+        let mut conditions = Vec::new();
+        collect(filter, &mut conditions);
+        let mut uses: HashMap<FieldId, usize> = HashMap::new();
+        filter.visit_accesses(&mut |access| *uses.entry(access.field).or_default() += 1);
+        for condition in conditions {
+            if let Predicate::TextMatch { access, text, mode } = condition
+                && let Some(Matcher::Indexed(_)) = self.0.get(&(access.field, text.as_str(), *mode))
+            {
+                uses.entry(access.field).and_modify(|count| *count -= 1);
+            }
+        }
+        let mut fields = filter.fields();
+        fields.retain(|field| uses[field] > 0);
+        fields
+    }
+
     /// Whether texts have to be split into terms, which takes long.
     pub(super) fn analyzes(&self) -> bool {
         let mut matchers = self.0.values();

@@ -210,7 +210,7 @@ impl GrowingSegment {
     /// The length in bytes of a row's text, if the row was written with that field.
     #[must_use]
     pub fn text_bytes(&self, row: RowIdx, field: FieldId) -> Option<u64> {
-        table::text_bytes(&self.state.read().chunks, field, row.0)
+        table::text_bytes(&self.state.read().chunks, field, None, row.0)
     }
 
     /// The keys and timestamps of all rows, one pair of lists per chunk.

@@ -7,7 +7,9 @@ use holdfast_types::{CollectionSchema, FieldId, PartitionId, Pk, Timestamp, time
 
 use super::{GrowingSegment, chunk::Chunk, locate};
 use crate::{
-    SegmentError, SegmentFiles, functions,
+    Compression, SegmentError, SegmentFiles,
+    compression::CompressedColumns,
+    functions,
     vectors::VectorColumn,
     write::{self, Source, SourceRow},
 };
@@ -166,7 +168,11 @@ impl SealPlan {
             .iter()
             .map(|chunk| (chunk.base(), chunk.scalars().clone()))
             .collect();
-        let mut source = Source { batches, vectors };
+        let mut source = Source {
+            batches,
+            compressed: CompressedColumns::default(),
+            vectors,
+        };
         functions::complete(&self.schema, &mut source, cancel)?;
         self.sources.push(source);
         Ok(())
@@ -197,8 +203,14 @@ impl SealPlan {
     /// # Errors
     /// [`SegmentError::Unsupported`] if a column is too large for the file format;
     /// [`SegmentError::Cancelled`].
-    pub fn write(&self, segment: usize, cancel: &Cancel) -> Result<SegmentFiles, SegmentError> {
-        write::write(&self.schema, &self.sources, &self.segments[segment], cancel)
+    pub fn write(
+        &self,
+        segment: usize,
+        compression: Compression,
+        cancel: &Cancel,
+    ) -> Result<SegmentFiles, SegmentError> {
+        let rows = &self.segments[segment];
+        write::write(None, &self.schema, &self.sources, rows, compression, cancel)
     }
 }
 
@@ -207,12 +219,16 @@ impl GrowingSegment {
     ///
     /// # Errors
     /// As [`SealPlan::write`].
-    pub fn seal(&self, cancel: &Cancel) -> Result<SegmentFiles, SegmentError> {
+    pub fn seal(
+        &self,
+        compression: Compression,
+        cancel: &Cancel,
+    ) -> Result<SegmentFiles, SegmentError> {
         let rows = SealedRows::Readable {
             oldest_read: Timestamp::ZERO,
             up_to: Timestamp::MAX,
         };
-        SealPlan::select(&[self], rows, cancel)?.write(0, cancel)
+        SealPlan::select(&[self], rows, cancel)?.write(0, compression, cancel)
     }
 }
 

@@ -10,7 +10,7 @@ use holdfast_types::{CollectionSchema, DataType, Lsn, Metric, Pk, PkList, RowIdx
 
 use super::*;
 use crate::{
-    QuerySpec,
+    Compression, QuerySpec,
     fixture::{
         ID, field, growing, hit_ids, ints_of, query_spec, rows, schema_of, search_spec, vector,
     },
@@ -265,7 +265,13 @@ fn a_flush_keeps_dead_rows_apart_and_leaves_out_those_that_no_read_sees() {
             bytes: u64::MAX,
         };
         let plan = SealPlan::new(&[&segment], rows, size, &cancel).unwrap();
-        let open = |i| crate::fixture::open(&plain(), 2, plan.write(i, &cancel).unwrap());
+        let open = |i| {
+            crate::fixture::open(
+                &plain(),
+                2,
+                plan.write(i, Compression::Always, &cancel).unwrap(),
+            )
+        };
         let sealed: Vec<_> = (0..plan.sizes().len()).map(open).collect();
         let sizes: Vec<_> = sealed.iter().map(|s| (s.len(), s.deleted())).collect();
         assert_eq!(
@@ -302,7 +308,11 @@ fn a_flush_stores_no_delete_from_after_its_end() {
         bytes: u64::MAX,
     };
     let plan = SealPlan::new(&[&segment], rows, size, &cancel).unwrap();
-    let sealed = crate::fixture::open(&plain(), 2, plan.write(0, &cancel).unwrap());
+    let sealed = crate::fixture::open(
+        &plain(),
+        2,
+        plan.write(0, Compression::Always, &cancel).unwrap(),
+    );
     let spec = QuerySpec {
         at: Timestamp(100),
         ..query_spec()

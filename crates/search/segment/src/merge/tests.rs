@@ -8,7 +8,7 @@ use holdfast_types::{DataType, FieldSchema, Lsn, PkList, RowIdx};
 
 use super::*;
 use crate::{
-    Fill,
+    Compression, Fill,
     fixture::{ID, every_type, field, growing, open, rows, schema_of, vector},
 };
 
@@ -31,7 +31,7 @@ pub(crate) fn merge(
     let ttl_before = ttl_before.map(Into::into);
     let merge = Merge::new(segments, drop_deleted_before, &schema, ttl_before, cancel)?;
     Ok(Merged {
-        files: merge.write(0, &in_memory, cancel)?,
+        files: merge.write(0, &in_memory, Compression::Always, cancel)?,
         dropped: merge.dropped(),
     })
 }
@@ -50,7 +50,11 @@ fn of_two(schema: &Arc<CollectionSchema>, count: i64) -> Merge {
         let segment = growing(schema, first);
         let batch = rows(schema, &keys, 5);
         segment.append(&batch, Timestamp(10), Lsn(1)).unwrap();
-        open(schema, first, segment.seal(cancel).unwrap())
+        open(
+            schema,
+            first,
+            segment.seal(Compression::Off, cancel).unwrap(),
+        )
     });
     segments[1].delete(&PkList::Int(vec![7]), Timestamp(20));
     Merge::new(&segments, Timestamp::ZERO, schema, None, cancel).unwrap()
@@ -61,8 +65,18 @@ fn temporary_files_have_the_bytes_that_are_written_in_memory() {
     let schema = every_type(DataType::Int64);
     let cancel = &Cancel::new();
     let merge = of_two(&schema, 300);
-    let streamed = merge.write(0, &in_memory, cancel).unwrap();
-    let whole = write::write(&schema, &merge.sources, &merge.parts[0], cancel).unwrap();
+    let streamed = merge
+        .write(0, &in_memory, Compression::Always, cancel)
+        .unwrap();
+    let whole = write::write(
+        None,
+        &schema,
+        &merge.sources,
+        &merge.parts[0],
+        Compression::Always,
+        cancel,
+    )
+    .unwrap();
     assert_eq!(streamed.stats, whole.stats);
     for (streamed, whole) in streamed.files.iter().zip(&whole.files) {
         assert!(streamed.bytes == whole.bytes, "{}", whole.name);
@@ -75,7 +89,9 @@ fn a_full_disk_fails_the_merge() {
         fill(&mut io::Cursor::new([0; 2_000])).map(|()| Bytes::new())
     }
     let merge = of_two(&every_type(DataType::Int64), 300);
-    let error = merge.write(0, &too_small, &Cancel::new()).unwrap_err();
+    let error = merge
+        .write(0, &too_small, Compression::Always, &Cancel::new())
+        .unwrap_err();
     assert!(matches!(error, SegmentError::Scratch(_)), "{error:?}");
 }
 
@@ -98,7 +114,9 @@ fn rows_are_divided_into_ranges_of_the_clustering_key() {
     let mut values = Vec::new();
     let mut deleted = 0;
     for part in 0..3 {
-        let files = merge.write(part, &in_memory, &Cancel::new()).unwrap();
+        let files = merge
+            .write(part, &in_memory, Compression::Always, &Cancel::new())
+            .unwrap();
         let segment = open(&schema, 9, files);
         let all: Vec<RowIdx> = (0..segment.len() as u32).map(RowIdx).collect();
         let batch = segment.fetch(&all, &fields).unwrap();
@@ -143,7 +161,7 @@ fn rows_expire_by_their_field_in_memory_in_files_and_in_merges() {
     segment
         .append(&batch.unwrap(), Timestamp(10), Lsn(1))
         .unwrap();
-    let files = segment.seal(cancel).unwrap();
+    let files = segment.seal(Compression::Off, cancel).unwrap();
     let deciles = files.stats.clone().unwrap().times;
     assert_eq!(deciles[0].tenths_up_to(100_000), Some(8));
     let sealed = open(&schema, 1, files);

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::{
-    QuerySpec, SealPlan, SegmentFiles,
+    Compression, QuerySpec, SealPlan, SegmentFiles,
     fixture::{ID, field, growing, ints_of, open, query_spec, rows, schema_of, vector},
 };
 
@@ -38,7 +38,7 @@ fn check(changes: &[(i64, bool)], sealed: usize, at: u64) {
     let mut later = Vec::new();
     for ((key, is_upsert), now) in changes.iter().zip((4_u64..).step_by(2)) {
         if later.is_empty() && files.is_none() && now / 2 > sealed as u64 + 1 {
-            files = Some(segment.seal(&Cancel::new()).unwrap());
+            files = Some(segment.seal(Compression::Always, &Cancel::new()).unwrap());
         }
         let keys = PkList::Int(vec![*key]);
         segment.delete(&keys, Timestamp(now));
@@ -48,7 +48,7 @@ fn check(changes: &[(i64, bool)], sealed: usize, at: u64) {
             write(&[*key], now);
         }
     }
-    let files = files.unwrap_or_else(|| segment.seal(&Cancel::new()).unwrap());
+    let files = files.unwrap_or_else(|| segment.seal(Compression::Always, &Cancel::new()).unwrap());
     let query = |at| QuerySpec { at, ..query_spec() };
     let expect = segment
         .query(&query(Timestamp(at)), &Cancel::new())
@@ -88,7 +88,11 @@ fn check(changes: &[(i64, bool)], sealed: usize, at: u64) {
     if expect.is_empty() {
         assert!(fresh.sizes().is_empty());
     } else {
-        let fresh = open(&schema, 3, fresh.write(0, &Cancel::new()).unwrap());
+        let fresh = open(
+            &schema,
+            3,
+            fresh.write(0, Compression::Always, &Cancel::new()).unwrap(),
+        );
         assert_eq!((fresh.len(), fresh.deleted()), (expect.len(), 0));
         let found = fresh.query(&query(Timestamp::MAX), &Cancel::new()).unwrap();
         assert_eq!(ints_of(&found), expect);
@@ -124,7 +128,7 @@ fn rows_from_before_a_truncation_are_gone() {
         let batch = rows(&schema, &keys, now);
         segment.append(&batch, Timestamp(now), Lsn(now)).unwrap();
     }
-    let files = segment.seal(&Cancel::new()).unwrap();
+    let files = segment.seal(Compression::Always, &Cancel::new()).unwrap();
     let stored = StoredDeletes::open(
         &file(&files, FileRole::Keys),
         &file(&files, FileRole::Deletes),

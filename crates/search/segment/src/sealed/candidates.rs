@@ -179,7 +179,7 @@ impl Comparison<'_> {
         let mut stretch = 1.0_f32;
         let mut round: Vec<Open> = Vec::with_capacity(open.len());
         known.reserve(open.len());
-        let is_ranged = self.columns.iter().flatten().any(|it| it.is_ranged());
+        let is_ranged = self.columns.iter().flatten().any(|it| it.is_windowed());
         let bound = loop {
             self.cancel.check()?;
             let bound = keep_nearest(&mut known, k);
@@ -259,7 +259,7 @@ impl Comparison<'_> {
             let positions: Option<Vec<u32>> = positions.collect();
             parts.push((column, positions.ok_or_else(no_vector)?));
         }
-        let mapped = parts.iter().filter(|(column, _)| !column.is_ranged());
+        let mapped = parts.iter().filter(|(column, _)| !column.is_windowed());
         let mapped = mapped.map(|(column, positions)| Ok((column.data()?, positions)));
         let mapped = mapped.collect::<Result<Vec<_>, SegmentError>>()?;
         (self.prefetch)(&mut mapped.iter().flat_map(|(data, positions)| {

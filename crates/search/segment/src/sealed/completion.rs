@@ -21,7 +21,7 @@ impl SealedSegment {
         self.vectors(spec.field).is_ok_and(|column| {
             let metric = spec.metric.of_vectors();
             let misses_codes = column.signs().is_some_and(|it| it.are_missed(metric));
-            misses_codes || (is_incomplete && !column.is_ranged())
+            misses_codes || (is_incomplete && !column.is_windowed())
         })
     }
 

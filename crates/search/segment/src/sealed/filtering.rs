@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use arrow_array::{ArrayRef, RecordBatch};
+use arrow_array::RecordBatch;
 use holdfast_expr::{FieldAccess, Predicate};
 use holdfast_index::{BitSet, Cancel};
 use holdfast_types::{CollectionSchema, PkList, Timestamp, TtlCutoff};
@@ -15,12 +15,16 @@ use crate::{
     explain::FilterTrace,
     fields,
     filter::{
-        self, TextMatches, dictionary,
+        self, TextMatches,
+        dictionary::{self, ColumnParts},
         estimate::{FilterEstimate, is_brief},
         truth,
     },
     vectors::VectorColumn,
 };
+
+/// Filtering a row of a compressed column takes about as long as filtering this many plain ones.
+const COMPRESSED_ROW_WORK: usize = 8;
 
 impl SealedSegment {
     /// Estimates the cost of [`Self::prepare_filter`], in the unit of [`Self::search_cost`].
@@ -41,15 +45,16 @@ impl SealedSegment {
         let schema = self.schema();
         let rows = self.len();
         if !is_brief(filter, &schema) {
-            return FilterEstimate::of_scan(Some(filter), rows)
-                .filter(|_| rows < filter_cache::ROWS_MIN);
+            return FilterEstimate::of_scan(Some(filter), rows).filter(|_| {
+                rows < filter_cache::ROWS_MIN && !self.core.compressed.is_read_by(filter)
+            });
         }
         let by_index =
             |conjuncts: &[Predicate]| match conjuncts.first()?.pk_equals(schema.primary().id) {
                 Some(keys) => Some((keys.len(), 1)),
                 None => self.look_up(conjuncts, |lists| lists.count()),
             };
-        let scan_cost = |condition: &Predicate| filter::cost_for(condition, rows);
+        let scan_cost = |condition: &Predicate| self.core.scan_cost(condition);
         FilterEstimate::of_lookups(
             filter,
             &schema,
@@ -293,18 +298,19 @@ impl SealedSegment {
 }
 
 impl dictionary::Source for Core {
-    fn chunks(&self) -> usize {
-        self.scalars.chunks()
-    }
-
-    fn read(
-        &self,
-        access: &FieldAccess,
-        schema: &CollectionSchema,
-        chunk: usize,
-    ) -> Result<ArrayRef, SegmentError> {
-        let batch = self.scalars.project(chunk, vec![access])?;
-        fields::column(&batch, schema, access.field)
+    fn read<'a>(
+        &'a self,
+        access: &'a FieldAccess,
+        schema: &'a CollectionSchema,
+    ) -> ColumnParts<'a> {
+        let of_chunk = move |chunk| -> ColumnParts<'a> {
+            let batch = self.scalars.project(chunk, vec![access]);
+            match batch.and_then(|batch| fields::column(&batch, schema, access.field)) {
+                Ok(stored) => Box::new(self.compressed.decompress_in_parts(access.field, stored)),
+                Err(error) => Box::new(std::iter::once(Err(error))),
+            }
+        };
+        Box::new((0..self.scalars.chunks()).flat_map(of_chunk))
     }
 }
 
@@ -344,19 +350,50 @@ impl Core {
             return Ok(None);
         }
         let schema = self.read_schema.get();
-        let batch = self.batch_to_filter(chunk, filter, &schema, selected_rows)?;
-        self.dictionaries
-            .record_scan(filter, &schema, selected_rows);
-        let rows = filter::Slice {
-            batch: &batch,
-            schema: &schema,
-            first_row: rows.start,
-            texts,
+        let is_compressed = self.compressed.is_read_by(filter);
+        let work = selected_rows
+            * if is_compressed {
+                COMPRESSED_ROW_WORK
+            } else {
+                1
+            };
+        let batch = self.batch_to_filter(chunk, filter, &schema, work)?;
+        self.dictionaries.record_scan(filter, &schema, work);
+        let passing = |batch: &RecordBatch, first_row: usize, selected: &[u64]| {
+            let slice = filter::Slice {
+                batch,
+                schema: &schema,
+                first_row: rows.start + first_row,
+                texts,
+            };
+            filter::passing(filter, slice, selected, cancel)
         };
-        filter::passing(filter, rows, selected, cancel).map(Some)
+        if !is_compressed {
+            return passing(&batch, 0, selected).map(Some);
+        }
+        let mut words = vec![0; selected.len()];
+        let selected = BitSet::from_words(selected.to_vec(), rows.len());
+        let (fields, needed) = (filter.fields(), texts.fields_whose_values_are_read(filter));
+        for window in self
+            .compressed
+            .windows(&batch, (&fields, &needed), &selected)
+        {
+            let window = window?;
+            let found = passing(&window.batch, window.first_row, window.selected.words())?;
+            for (word, found) in words[window.first_row / 64..].iter_mut().zip(found) {
+                *word |= found;
+            }
+        }
+        Ok(Some(words))
     }
 
-    /// A chunk with the columns that the filter reads.
+    /// The cost of evaluating a condition for all rows, if it is known and small for each row.
+    pub(super) fn scan_cost(&self, condition: &Predicate) -> Option<u64> {
+        let cost = filter::cost_for(condition, self.keys.len());
+        cost.filter(|_| !self.compressed.is_read_by(condition))
+    }
+
+    /// A chunk with the columns that the filter reads, as they are stored.
     pub(super) fn batch_to_filter(
         &self,
         chunk: usize,

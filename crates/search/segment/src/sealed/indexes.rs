@@ -106,7 +106,8 @@ impl OpenIndex {
             }
             IndexBuild::Sparse | IndexBuild::SparseBm25 => {
                 let lists = SparseIndex::open(file.bytes).map_err(broken)?;
-                if !lists.fits(&data()?) {
+                let column = core.vectors(file.field);
+                if !column.is_ok_and(|column| column.fits_sparse(&lists)) {
                     return Err(foreign("the index was built over other vectors".to_owned()));
                 }
                 Kind::Vectors(VectorIndex::Sparse(lists.into()))

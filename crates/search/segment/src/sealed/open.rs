@@ -16,6 +16,7 @@ use super::{
 };
 use crate::{
     DamagedSegment, IndexFile, SegmentFile, SegmentStats,
+    compression::{CompressedColumns, terms},
     fields::ReadSchema,
     file::{
         self,
@@ -25,7 +26,7 @@ use crate::{
         namespaces::Namespaces,
     },
     filter::dictionary::Dictionaries,
-    table,
+    sparse_column, table,
     terms::TermCache,
     vectors::VectorColumn,
     write::{BATCH_ROWS, ROW_COLUMN},
@@ -132,7 +133,7 @@ impl SealedSegment {
         };
         let mut ranged_vectors = HashMap::new();
         let mut ranged_indexes = Vec::new();
-        let (scalars, keys, mut stats) = if let Some((heads, stats)) = ranged {
+        let (scalars, compressed, keys, mut stats) = if let Some((heads, stats)) = ranged {
             let keys = match (take(FileRole::Keys), take(FileRole::Namespaces)) {
                 (Err(_), Ok(file)) => Keys::unread(
                     heads.rows,
@@ -149,16 +150,26 @@ impl SealedSegment {
             };
             ranged_vectors.extend(heads.vectors);
             ranged_indexes = heads.indexes;
-            (Scalars::Ranged(heads.columns), keys, stats)
+            (
+                Scalars::Ranged(heads.columns),
+                heads.compressed,
+                keys,
+                stats,
+            )
         } else {
             let columns = take(FileRole::Columns)?;
             let file = take(FileRole::Keys)?;
-            let chunks = open_columns(&schema, &columns, checksums)?;
+            let (chunks, compressed) = open_columns(&schema, &columns, checksums)?;
             let rows = chunks.last().map_or(0, |p| p.base + p.batch.num_rows());
             let keys = open_keys(&schema, &file, rows)?;
             check_keys(&schema, (&keys, &file.name), (&chunks, &columns.name))?;
-            let stats = stats_of(&chunks, &keys, bytes);
-            (Scalars::Whole(chunks), keys, stats)
+            let mut stats = stats_of(&chunks, &keys, bytes);
+            if !compressed.is_empty() {
+                let saved = chunks.iter().map(|it| compressed.saved_bytes(&it.batch));
+                let saved = saved.sum::<Result<_, _>>()?;
+                stats.saved_bytes.push((FileRole::Columns, saved));
+            }
+            (Scalars::Whole(chunks), compressed, keys, stats)
         };
         let deletes = take(FileRole::Deletes)?;
         let rows = keys.len();
@@ -169,7 +180,13 @@ impl SealedSegment {
                 let bad = |problem: String| damaged(&role.to_string(), 0, problem);
                 let column = match (ranged_vectors.remove(&field.id), by_role.get(&role)) {
                     (Some(column), _) => column,
-                    (None, Some(file)) => open_vectors(field, file, rows, checksums)?,
+                    (None, Some(file)) => {
+                        let (column, saved) = open_vectors(field, file, rows, checksums)?;
+                        if let (Some(saved), Scalars::Whole(_)) = (saved, &scalars) {
+                            stats.saved_bytes.push((role, saved));
+                        }
+                        column
+                    }
                     (None, None) if field.nullable => {
                         VectorColumn::all_null(field, rows).map_err(|e| bad(e.to_string()))?
                     }
@@ -185,6 +202,7 @@ impl SealedSegment {
             partition,
             read_schema: ReadSchema::new(schema),
             scalars,
+            compressed,
             vectors,
             keys,
             stats,
@@ -213,6 +231,7 @@ fn stats_of(chunks: &[ScalarChunk], keys: &Keys, bytes: u64) -> SegmentStats {
     SegmentStats {
         rows: keys.len() as u64,
         bytes,
+        saved_bytes: Vec::new(),
         min_ts: Timestamp(timestamps().min().copied().unwrap_or(0)),
         max_ts: Timestamp(timestamps().max().copied().unwrap_or(0)),
         pk_min: keys.get(0),
@@ -226,8 +245,12 @@ fn open_columns(
     schema: &CollectionSchema,
     file: &SegmentFile,
     checksums: Checksums,
-) -> Result<Vec<ScalarChunk>, DamagedSegment> {
-    let ArrowFile { batches, .. } = file::arrow::read_with(&file.name, &file.bytes, checksums)?;
+) -> Result<(Vec<ScalarChunk>, CompressedColumns), DamagedSegment> {
+    let ArrowFile {
+        schema: stored,
+        batches,
+    } = file::arrow::read_with(&file.name, &file.bytes, checksums)?;
+    let compressed = CompressedColumns::open(&file.name, &stored, schema)?;
     let bad = |problem: String| damaged(&file.name, 0, problem);
     let mut chunks: Vec<ScalarChunk> = Vec::with_capacity(batches.len());
     let mut base = 0;
@@ -236,8 +259,8 @@ fn open_columns(
         let rows = batch.num_rows();
         for field in schema.fields.iter().filter(|f| !f.data_type.has_vectors()) {
             let column = columns::column(&batch, field.id);
-            check_column(field, column.map(|c| (c.data_type(), c.null_count() > 0)))
-                .map_err(bad)?;
+            let column = column.map(|c| (c.data_type(), c.null_count() > 0));
+            check_column(field, column, &compressed).map_err(bad)?;
         }
         let timestamps = table::timestamps(&batch)
             .map_err(|e| bad(e.to_string()))?
@@ -252,7 +275,7 @@ fn open_columns(
         });
         base += rows;
     }
-    Ok(chunks)
+    Ok((chunks, compressed))
 }
 
 /// Checks the number of rows of each record batch of a Columns file. Returns their sum.
@@ -276,9 +299,13 @@ pub(super) fn check_batches(batches: impl Iterator<Item = usize>) -> Result<usiz
 pub(super) fn check_column(
     field: &FieldSchema,
     column: Option<(&Arrow, bool)>,
+    compressed: &CompressedColumns,
 ) -> Result<(), String> {
     let name = &field.name;
-    let expected = columns::arrow_type(field);
+    let expected = match compressed.get(field.id) {
+        Some(_) => Arrow::Binary,
+        None => columns::arrow_type(field),
+    };
     match column {
         None if !field.nullable && field.default.is_none() => {
             Err(format!("field {name} has no column"))
@@ -337,12 +364,13 @@ fn check_keys(
     Ok(())
 }
 
+/// Opens a Vector file. Also returns the bytes that are saved if it has packed terms.
 fn open_vectors(
     field: &FieldSchema,
     file: &SegmentFile,
     rows: usize,
     checksums: Checksums,
-) -> Result<VectorColumn, DamagedSegment> {
+) -> Result<(VectorColumn, Option<u64>), DamagedSegment> {
     let ArrowFile { schema, batches } = file::arrow::read_with(&file.name, &file.bytes, checksums)?;
     let bad = |problem: String| damaged(&file.name, 0, problem);
     let [batch] = &batches[..] else {
@@ -351,13 +379,16 @@ fn open_vectors(
             batches.len()
         )));
     };
-    let column = columns::column(batch, field.id)
+    let at = columns::position(&schema, field.id)
         .ok_or_else(|| bad(format!("field {} has no column", field.name)))?;
+    let column = batch.column(at);
+    let is_packed = terms::is_packed(&file.name, schema.field(at), field)?;
     if field.data_type.is_vector_array() {
         if column.len() != rows {
             return Err(bad(format!("{} arrays for {rows} rows", column.len())));
         }
-        return VectorColumn::from_rows(field, column).map_err(|e| bad(e.to_string()));
+        let lists = VectorColumn::from_rows(field, column).map_err(|e| bad(e.to_string()))?;
+        return Ok((lists, None));
     }
     let row_column = match schema.column_with_name(ROW_COLUMN) {
         None => None,
@@ -368,5 +399,13 @@ fn open_vectors(
             .cloned(),
         Some(_) => return Err(bad(format!("{ROW_COLUMN} is not UInt32"))),
     };
-    VectorColumn::new(field, column.clone(), row_column, rows).map_err(|e| bad(e.to_string()))
+    let opened = if is_packed {
+        VectorColumn::packed(field, (&file.name, column.clone()), row_column, rows).and_then(|it| {
+            let saved = sparse_column::saved_bytes(&file.name, &**column)?;
+            Ok((it, Some(saved)))
+        })
+    } else {
+        VectorColumn::new(field, column.clone(), row_column, rows).map(|it| (it, None))
+    };
+    opened.map_err(|e| bad(e.to_string()))
 }

@@ -11,6 +11,8 @@ use crate::{
 
 /// A segment with fewer vectors than this is scanned without its index, unless the search is large.
 pub(super) const FLAT_ROWS: usize = 4_096;
+/// A segment with fewer rows than this never searches its sparse vectors by their index.
+pub(crate) const SPARSE_INDEX_ROWS_MIN: usize = FLAT_ROWS;
 /// A search is large from this number of rows in all its segments. Many small segments, such as those
 /// of many partitions, would otherwise be compared row by row.
 const LARGE_SEARCH_ROWS: usize = 4 * FLAT_ROWS;
@@ -150,7 +152,7 @@ impl SealedSegment {
             }
             VectorIndex::MinHash(..) => false,
             VectorIndex::Sparse(_) => {
-                passing < FLAT_ROWS || (passing as f64) < FLAT_SHARE * vectors as f64
+                passing < SPARSE_INDEX_ROWS_MIN || (passing as f64) < FLAT_SHARE * vectors as f64
             }
         };
         if is_skipped || spec.params.exact || is_too_small_for_index(passing, spec.top_k) {

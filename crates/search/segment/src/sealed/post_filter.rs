@@ -111,7 +111,7 @@ impl SealedSegment {
                     .iter()
                     .any(|index| index.filters_values_of(access.field));
         });
-        if has_own_method || filter::cost_for(condition, self.len()).is_some() {
+        if has_own_method || self.core.scan_cost(condition).is_some() {
             return false;
         }
         let lookup = self.core.dictionaries.lookup(condition, &self.schema());

@@ -88,7 +88,9 @@ impl Core {
     /// Computes a field's value range. `None` if the field can't be read; evaluating the filter
     /// then reports why, or requests the missing blocks.
     fn compute_range(&self, schema: &CollectionSchema, field: FieldId) -> Option<Arc<ValueRange>> {
-        if self.scalars.bytes_to_read(field) > COLUMN_BYTES_MAX {
+        if self.scalars.bytes_to_read(field) > COLUMN_BYTES_MAX
+            || self.compressed.get(field).is_some()
+        {
             return None;
         }
         let columns = self.scalars.columns(schema, field).ok()?;

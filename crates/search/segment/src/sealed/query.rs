@@ -188,7 +188,10 @@ impl SealedSegment {
             let own = inputs.iter().filter(|input| input.field() == field);
             let paths: Option<Vec<_>> = own.map(Input::json_path).collect();
             let reduced = paths.and_then(|paths| core.scalars.gather_paths(&paths, &rows));
-            reduced.unwrap_or_else(|| core.gather(field, &rows))
+            match reduced {
+                Some(stored) => core.compressed.decompress(field, stored?),
+                None => core.gather(field, &rows),
+            }
         };
         let columns = all(fields.iter().map(|id| Ok((*id, gather(*id)?))))?;
         table::batch_of(&core.read_schema.get(), columns, rows.len())
@@ -197,7 +200,8 @@ impl SealedSegment {
     /// The length in bytes of a row's text, if the row was written with that field and the column is mapped.
     #[must_use]
     pub fn text_bytes(&self, row: RowIdx, field: FieldId) -> Option<u64> {
-        self.core.scalars.text_bytes(field, row.0)
+        let decompressor = self.core.compressed.get(field);
+        self.core.scalars.text_bytes(field, decompressor, row.0)
     }
 
     /// Calls `prefetch` with the dense vectors that [`Self::fetch`] will read.

@@ -12,6 +12,7 @@ use holdfast_types::{CollectionSchema, FieldId, IndexId, Metric, RowIdx, schema:
 use super::{Candidates, SealedSegment, indexes::OpenIndex, scalars::Scalars};
 use crate::{
     SearchSpec, SegmentError,
+    compression::CompressedColumns,
     error::{all, both},
     file::{blocks::damaged, ranged::RangedArrow},
     vectors::VectorColumn,
@@ -45,6 +46,7 @@ pub struct RangedIndex {
 #[derive(Debug)]
 pub struct Heads {
     pub(super) columns: RangedArrow,
+    pub(super) compressed: CompressedColumns,
     pub(super) rows: usize,
     pub(super) vectors: Vec<(FieldId, VectorColumn)>,
     pub(super) indexes: Vec<(RangedIndex, IvfIndex)>,
@@ -67,12 +69,14 @@ impl RangedFiles {
         let columns = RangedArrow::open(&self.columns);
         let (columns, (vectors, indexes)) = both(columns, both(vectors, indexes))?;
         let bad = |problem| damaged(self.columns.name(), 0, problem);
-        let found = super::scalars::check_ranged(schema, &columns).map_err(bad)?;
+        let compressed = CompressedColumns::open(columns.name(), &columns.schema, schema)?;
+        let found = super::scalars::check_ranged(schema, &columns, &compressed).map_err(bad)?;
         if found != rows {
             return Err(bad(format!("the file has {found} rows, not {rows}")).into());
         }
         Ok(Heads {
             columns,
+            compressed,
             rows,
             vectors,
             indexes,

@@ -1,4 +1,6 @@
 //! The scalar columns and the timestamps of a segment: mapped as a whole, or read by ranges.
+//!
+//! All values are returned as they are stored. The caller decompresses those of compressed columns.
 
 use std::{borrow::Cow, collections::BTreeMap, ops::Range, sync::Arc};
 
@@ -12,6 +14,7 @@ use holdfast_types::{CollectionSchema, FieldId, Timestamp, columns, schema::TIME
 use super::Core;
 use crate::{
     SegmentError,
+    compression::{CompressedColumns, texts::Decompressor},
     error::all,
     fields::{self, downcast},
     file::ranged::{ArrayLayout, RangedArrow, runs_of},
@@ -103,11 +106,19 @@ impl Scalars {
     }
 
     /// The length in bytes of a row's text, if the file is mapped and has that field.
-    pub(super) fn text_bytes(&self, field: FieldId, row: u32) -> Option<u64> {
+    pub(super) fn text_bytes(
+        &self,
+        field: FieldId,
+        decompressor: Option<&Decompressor>,
+        row: u32,
+    ) -> Option<u64> {
         match self {
-            Self::Whole(chunks) => table::text_bytes(chunks, field, row),
+            Self::Whole(chunks) => table::text_bytes(chunks, field, decompressor, row),
             Self::Ranged(_) => None,
-            Self::Slice(of, _) => of.scalars.text_bytes(field, self.first_row() + row),
+            Self::Slice(of, _) => {
+                of.scalars
+                    .text_bytes(field, decompressor, self.first_row() + row)
+            }
         }
     }
 
@@ -191,7 +202,12 @@ impl Scalars {
             let own: Vec<ArrayRef> = arrays.by_ref().take(field.positions().count()).collect();
             field.assemble(&own)
         }))?;
-        let schema = stored.project(&fields.iter().map(|it| it.field).collect::<Vec<_>>())?;
+        // Documents that are assembled from shredded keys are plain, even if the field is compressed.
+        let schema = fields.iter().zip(&columns).map(|(it, column)| {
+            let field = stored.field(it.field).clone();
+            field.with_data_type(column.data_type().clone())
+        });
+        let schema = Schema::new(schema.collect::<Vec<_>>());
         let options = RecordBatchOptions::new().with_row_count(Some(self.rows_of(chunk).len()));
         Ok(RecordBatch::try_new_with_options(
             schema.into(),
@@ -423,7 +439,11 @@ fn default_column(
 
 /// Validates the footer and batch metadata of a Columns file that is read by ranges, as `open` does
 /// for a mapped file. Returns the number of rows.
-pub(super) fn check_ranged(schema: &CollectionSchema, file: &RangedArrow) -> Result<usize, String> {
+pub(super) fn check_ranged(
+    schema: &CollectionSchema,
+    file: &RangedArrow,
+    compressed: &CompressedColumns,
+) -> Result<usize, String> {
     let rows = super::open::check_batches(file.batches.iter().map(|batch| batch.rows))?;
     let arrays = |id: FieldId| {
         let at = columns::position(&file.schema, id)?;
@@ -431,7 +451,7 @@ pub(super) fn check_ranged(schema: &CollectionSchema, file: &RangedArrow) -> Res
         Some((file.schema.field(at).data_type(), has_nulls))
     };
     for field in schema.fields.iter().filter(|f| !f.data_type.has_vectors()) {
-        super::open::check_column(field, arrays(field.id))?;
+        super::open::check_column(field, arrays(field.id), compressed)?;
     }
     match arrays(TIMESTAMP_FIELD) {
         Some((Arrow::UInt64, false)) => Ok(rows),

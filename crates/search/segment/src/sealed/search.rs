@@ -219,7 +219,7 @@ impl SealedSegment {
             lists.map(|(at, query)| search.candidates(query, beam, bounds.of(at), prefetch));
         Ok(Candidates {
             lists: match search.plan {
-                Plan::Flat if !scans_signs && !column.is_ranged() && search.codes.is_none() => {
+                Plan::Flat if !scans_signs && !column.is_windowed() && search.codes.is_none() => {
                     search.flat_batch()?
                 }
                 _ => all(lists)?,

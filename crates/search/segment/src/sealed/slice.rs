@@ -76,6 +76,7 @@ impl SealedSegment {
                 pk_max: keys.get(rows.len() - 1),
                 deleted_rows: deletes.len() as u64,
                 times: Vec::new(),
+                saved_bytes: Vec::new(),
                 ..core.stats
             },
             vectors,
@@ -87,7 +88,7 @@ impl SealedSegment {
             ranges: Default::default(),
             unexpired: Default::default(),
             files: Arc::clone(&core.files),
-
+            compressed: core.compressed.clone(),
             scalars: Scalars::Slice(Arc::clone(core), rows),
         };
         Ok(Some(Arc::new(Self::new(Arc::new(slice), Vec::new()))))
@@ -109,6 +110,9 @@ impl Core {
         let column = self
             .scalars
             .column_of_rows(&schema, schema.client_primary().id, rows)?;
+        let column = self
+            .compressed
+            .decompress(schema.client_primary().id, column)?;
         let keys = PkList::from_array(&*column)
             .ok_or_else(|| SegmentError::Internal("rows have no key column".to_owned()))?;
         let bytes = file::keys::write(&namespace.stored_keys(&keys))?;

@@ -76,7 +76,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        GraphOptions, IndexBuild, IndexFile, QuerySpec, build_index,
+        Compression, GraphOptions, IndexBuild, IndexFile, QuerySpec, build_index,
         fixture::{ID, field, growing, ints_of, open, predicate, query_spec, schema_of},
         sealed::visibility::RowSet,
     };
@@ -104,7 +104,7 @@ mod tests {
         let fresh = growing(&schema, 1);
         let cancel = Cancel::new();
         fresh.append(&rows, Timestamp(10), Lsn(1)).unwrap();
-        let plain = open(&schema, 2, fresh.seal(&cancel).unwrap());
+        let plain = open(&schema, 2, fresh.seal(Compression::Off, &cancel).unwrap());
         let build = IndexBuild::RTree;
         let bytes = build_index(&plain, PLACE, &build, &GraphOptions::default(), &cancel);
         let file = IndexFile {
@@ -162,7 +162,7 @@ mod tests {
         let fresh = growing(&schema, 1);
         let cancel = Cancel::new();
         fresh.append(&rows, Timestamp(10), Lsn(1)).unwrap();
-        let sealed = open(&schema, 2, fresh.seal(&cancel).unwrap());
+        let sealed = open(&schema, 2, fresh.seal(Compression::Off, &cancel).unwrap());
         let spec = QuerySpec {
             filter: Some(predicate(&schema, "st_intersects(place, 'POINT (7 0)')")),
             ..query_spec()

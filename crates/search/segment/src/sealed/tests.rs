@@ -13,7 +13,8 @@ use holdfast_types::{
 
 use super::*;
 use crate::{
-    GroupBy, GroupValue, IndexBuild, IndexFile, JsonCast, QuerySpec, SegmentFiles, build_index,
+    Compression, GroupBy, GroupValue, IndexBuild, IndexFile, JsonCast, QuerySpec, SegmentFiles,
+    build_index,
     fixture::{
         ID, every_type, field, growing, hit_ids, ints_of, keys_of, number, open, pk, predicate,
         query_spec, rows, schema_of, search_spec, vector,
@@ -50,7 +51,7 @@ fn sealed_files(schema: &Arc<CollectionSchema>, keys: &[i64], seed: u64) -> Segm
             .append(&batch, Timestamp(10 + i as u64), Lsn(i as u64))
             .unwrap();
     }
-    segment.seal(&Cancel::new()).unwrap()
+    segment.seal(Compression::Off, &Cancel::new()).unwrap()
 }
 
 fn sealed(schema: &Arc<CollectionSchema>, keys: &[i64], seed: u64) -> Arc<SealedSegment> {
@@ -110,7 +111,11 @@ fn growing_and_sealed_segments_find_the_same_for_every_vector_type_and_metric() 
             .append(&rows(&schema, keys, 5), Timestamp(10), Lsn(1))
             .unwrap();
     }
-    let files = open(&schema, 1, memory.seal(&Cancel::new()).unwrap());
+    let files = open(
+        &schema,
+        1,
+        memory.seal(Compression::Off, &Cancel::new()).unwrap(),
+    );
     let mut compared = 0;
     for field in schema.vectors() {
         for metric in [
@@ -175,7 +180,10 @@ fn damage_to_any_file_is_refused_with_the_name_of_the_file() {
         &PkList::Str(vec!["key-00003".into(), "key-00150".into()]),
         Timestamp(20),
     );
-    let good = segment.seal(&Cancel::new()).unwrap().files;
+    let good = segment
+        .seal(Compression::Off, &Cancel::new())
+        .unwrap()
+        .files;
     let open = |files: Vec<crate::SegmentFile>| {
         SealedSegment::open(
             SegmentId(1),

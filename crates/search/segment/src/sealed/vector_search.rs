@@ -339,7 +339,7 @@ impl<'a> VectorSearch<'a> {
             // An IVF index scans further lists by itself until it has enough rows.
             VectorIndex::Ivf(lists) => {
                 let search = self.in_lists(lists, k, &self.spec.within);
-                let is_ranged = self.column.is_ranged() || lists.is_read_by_ranges();
+                let is_ranged = self.column.is_windowed() || lists.is_read_by_ranges();
                 let (found, stats) = if is_ranged || self.prefetch.is_some() {
                     let distances = |at: &[u32]| {
                         self.read_ahead(at);
@@ -374,10 +374,11 @@ impl<'a> VectorSearch<'a> {
                     return Ok(None);
                 };
                 self.count(Method::InvertedLists, 0);
-                let found = lists.search(
-                    &self.column.data()?,
+                let scoring = self.spec.params.scoring;
+                let found = lists.search_by_ranges(
+                    |positions| self.column.sparse_distances(query, scoring, positions),
                     query,
-                    self.spec.params.scoring,
+                    scoring,
                     k,
                     self.spec.params.drop_ratio_search,
                     self.allow(),

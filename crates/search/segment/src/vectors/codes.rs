@@ -26,7 +26,7 @@ impl LazyCodes {
         passing: usize,
         cancel: &Cancel,
     ) -> Option<&FlatCodes> {
-        if passing < ROWS_MIN || column.is_ranged() {
+        if passing < ROWS_MIN || column.is_windowed() {
             return None;
         }
         if self.is_build_due(column) {

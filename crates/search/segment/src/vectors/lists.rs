@@ -175,9 +175,9 @@ pub(crate) fn gather(
     let elements = if lists.element_count() == 0 {
         new_empty_array(&columns::arrow_type(&element))
     } else if let [column] = from
-        && let Some(ranged) = &column.ranged
+        && let Some(windowed) = &column.windowed
     {
-        ranged.read_runs(&runs.map(|(_, run)| run.clone()).collect::<Vec<_>>())?
+        windowed.read_runs(&runs.map(|(_, run)| run.clone()).collect::<Vec<_>>())?
     } else {
         let data = from.iter().map(|column| column.data());
         let data = &data.collect::<Result<Vec<_>, _>>()?;

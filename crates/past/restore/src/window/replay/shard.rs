@@ -208,7 +208,7 @@ impl ShardReplay {
         let writer = SegmentWriter {
             store: &parts.store,
             meta: &self.meta,
-
+            compression: holdfast_scan::compression(&parts.catalog.snapshot(), &self.meta),
             size: segment_size_max(&self.meta, parts.budget.total(), parts.graph_builder),
             rows: SealedRows::VisibleAt(self.at),
             deletes_lsn: self.applied,

@@ -33,32 +33,23 @@ const BACKOFF: u64 = 4;
 /// Conditions, each with the lookup that answers it.
 type Lookups<'p> = Vec<(&'p Predicate, Lookup<'p>)>;
 
+/// The consecutive parts of a column.
+pub(crate) type ColumnParts<'a> = Box<dyn Iterator<Item = Result<ArrayRef, SegmentError>> + 'a>;
+
 /// The rows from which dictionaries are built.
 pub(crate) trait Source {
-    /// The number of chunks in which a column is read.
-    fn chunks(&self) -> usize;
-
-    /// Reads one chunk of the column that holds a field or path.
-    fn read(
-        &self,
-        access: &FieldAccess,
-        schema: &CollectionSchema,
-        chunk: usize,
-    ) -> Result<ArrayRef, SegmentError>;
+    /// Reads the column that holds a field or path.
+    fn read<'a>(&'a self, access: &'a FieldAccess, schema: &'a CollectionSchema)
+    -> ColumnParts<'a>;
 }
 
 impl Source for RecordBatch {
-    fn chunks(&self) -> usize {
-        1
-    }
-
-    fn read(
-        &self,
-        access: &FieldAccess,
-        schema: &CollectionSchema,
-        _: usize,
-    ) -> Result<ArrayRef, SegmentError> {
-        fields::column(self, schema, access.field)
+    fn read<'a>(
+        &'a self,
+        access: &'a FieldAccess,
+        schema: &'a CollectionSchema,
+    ) -> ColumnParts<'a> {
+        Box::new(std::iter::once(fields::column(self, schema, access.field)))
     }
 }
 
@@ -298,12 +289,12 @@ impl Dictionaries {
                 return;
             };
             let mut lacks_blocks = false;
-            let mut chunks = (0..source.chunks()).map(|chunk| {
-                let read = source.read(&access, schema, chunk);
+            let mut chunks = source.read(&access, schema).map(|read| {
                 lacks_blocks = matches!(read, Err(SegmentError::Missing(_)));
                 read.ok()
             });
             let built = Dictionary::build(&access, self.rows, &mut chunks, cancel);
+            drop(chunks);
             if let Some(slot) = touch(&mut self.slots.lock(), &access, schema) {
                 slot.state = built.map_or(State::Absent, |it| State::Built(Arc::new(it)));
                 slot.spent = 0;

@@ -17,7 +17,7 @@ use proptest::{collection::vec, option, prelude::*, sample::select};
 
 use super::{Dictionaries, Dictionary, Lookup, cache::PATHS_MAX, plan};
 use crate::{
-    QuerySpec, fields, filter,
+    Compression, QuerySpec, fields, filter,
     fixture::{self, ID, field, predicate, schema_of, spare},
 };
 
@@ -232,7 +232,7 @@ proptest! {
         let copies = Table::of_documents(vec![documents; COPIES].concat());
         let growing = fixture::growing(&table.schema, 1);
         growing.append(&copies.batch, Timestamp(1), Lsn(1)).unwrap();
-        let files = growing.seal(&Cancel::new()).unwrap();
+        let files = growing.seal(Compression::Off, &Cancel::new()).unwrap();
         let stored = crate::file::arrow::read("columns", &files.files[0].bytes).unwrap().schema;
         let names: Vec<_> = stored.fields().iter().map(|it| it.name()).collect();
         prop_assert_eq!(names, ["$ts", "id", "j", "$key/101/61", "$key/101/62"]);
@@ -304,7 +304,11 @@ fn the_second_read_of_a_segment_builds_a_dictionary_that_ends_with_the_segment()
     let (memory, cancel) = spare(u64::MAX);
     let growing = fixture::growing(&table.schema, 1);
     growing.append(&table.batch, Timestamp(1), Lsn(1)).unwrap();
-    let sealed = fixture::open(&table.schema, 1, growing.seal(&Cancel::new()).unwrap());
+    let sealed = fixture::open(
+        &table.schema,
+        1,
+        growing.seal(Compression::Off, &Cancel::new()).unwrap(),
+    );
     let spec = |digit: u32| QuerySpec {
         filter: Some(predicate(
             &table.schema,
@@ -344,7 +348,11 @@ fn json_filters_on_unflushed_rows_and_small_segments_have_a_known_cost() {
     for rows in [table.batch.slice(0, 900), table.batch.slice(900, 5)] {
         growing.append(&rows, Timestamp(1), Lsn(1)).unwrap();
     }
-    let sealed = fixture::open(&table.schema, 1, growing.seal(&cancel).unwrap());
+    let sealed = fixture::open(
+        &table.schema,
+        1,
+        growing.seal(Compression::Off, &cancel).unwrap(),
+    );
     let costs = |filter: &str| {
         let spec = QuerySpec {
             filter: Some(predicate(&table.schema, filter)),

@@ -5,7 +5,7 @@ use std::{cell::Cell, ops::Bound};
 use holdfast_index::{Estimate, Estimates};
 
 use super::*;
-use crate::{Bounds, Hit, Method, SearchSpec, SearchWork, fixture::query_vector};
+use crate::{Bounds, Compression, Hit, Method, SearchSpec, SearchWork, fixture::query_vector};
 
 const SEGMENTS: i64 = 6;
 const ROWS: i64 = 1_500;
@@ -38,7 +38,7 @@ fn segments_of(count: i64, schema: &Arc<CollectionSchema>, metric: Metric) -> Ve
         let rows = growing(schema, id);
         let cancel = &Cancel::new();
         rows.append(&batch, Timestamp(10), Lsn(1)).unwrap();
-        let bare = open(schema, id, rows.seal(cancel).unwrap());
+        let bare = open(schema, id, rows.seal(Compression::Off, cancel).unwrap());
         let field = schema.field("v").unwrap().id;
         let options = crate::GraphOptions::default();
         let file = IndexFile {

@@ -7,6 +7,7 @@ use holdfast_index::BitSet;
 use holdfast_types::{StructSchema, columns};
 
 use super::*;
+use crate::Compression;
 
 const ROWS: i64 = 150;
 const FIELDS: [FieldId; 2] = [FieldId(102), FieldId(103)];
@@ -59,7 +60,7 @@ fn segments() -> (Arc<SealedSegment>, SealedSegment) {
     let fresh = growing(&schema, 1);
     let cancel = Cancel::new();
     fresh.append(&batch, Timestamp(10), Lsn(1)).unwrap();
-    let plain = open(&schema, 1, fresh.seal(&cancel).unwrap());
+    let plain = open(&schema, 1, fresh.seal(Compression::Off, &cancel).unwrap());
     let file = |field: FieldId| {
         let build = IndexBuild::Scalar(ScalarIndexKind::Inverted);
         IndexFile {

@@ -6,7 +6,7 @@ use holdfast_types::{FieldSchema, columns};
 use serde_json::json;
 
 use super::*;
-use crate::{Prefilter, fixture};
+use crate::{Compression, Prefilter, fixture};
 
 const ROWS: i64 = 600;
 const TEXT: FieldId = FieldId(101);
@@ -55,7 +55,11 @@ fn segment() -> Arc<SealedSegment> {
     let batch = RecordBatch::try_new(columns::row_schema(&schema), arrays).unwrap();
     let segment = growing(&schema, 1);
     segment.append(&batch, Timestamp(10), Lsn(0)).unwrap();
-    open(&schema, 1, segment.seal(&Cancel::new()).unwrap())
+    open(
+        &schema,
+        1,
+        segment.seal(Compression::Always, &Cancel::new()).unwrap(),
+    )
 }
 
 /// Each filter must find the same rows as without the index, and the index must rule out others.

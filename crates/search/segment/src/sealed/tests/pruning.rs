@@ -4,6 +4,7 @@ use arrow_array::{ArrayRef, Float32Array, Float64Array, Int64Array, StringArray}
 use holdfast_types::columns;
 
 use super::*;
+use crate::Compression;
 
 const INTS: [i64; 7] = [i64::MIN + 1, -3, 0, 1, 2, (1 << 53) + 1, i64::MAX];
 const FLOATS: [f64; 9] = [
@@ -140,7 +141,7 @@ fn answers_are_the_same_with_and_without_pruning() {
         let oracle = growing(&first, 1);
         let batch = narrow_rows(&first, choices);
         oracle.append(&batch, Timestamp(10), Lsn(1)).unwrap();
-        let segment = open(&first, 1, oracle.seal(cancel).unwrap());
+        let segment = open(&first, 1, oracle.seal(Compression::Off, cancel).unwrap());
         oracle.update_schema(&later);
         segment.update_schema(&later);
         for _ in 0..40 {

@@ -13,8 +13,9 @@ use holdfast_types::VectorType;
 use parking_lot::Mutex;
 
 use super::*;
-use crate::{SearchSpec, fixture::query_vector};
+use crate::{Compression, SearchSpec, fixture::query_vector};
 
+mod compressed;
 mod lists;
 mod namespaces;
 
@@ -358,7 +359,11 @@ fn a_read_fetches_only_the_keys_that_it_names_until_it_has_a_dictionary() {
     let batch = RecordBatch::try_new(holdfast_types::columns::row_schema(&schema), arrays).unwrap();
     let segment = growing(&schema, 1);
     segment.append(&batch, Timestamp(1), Lsn(1)).unwrap();
-    let pair = Pair::new(&schema, &segment.seal(&Cancel::new()).unwrap(), None);
+    let pair = Pair::new(
+        &schema,
+        &segment.seal(Compression::Off, &Cancel::new()).unwrap(),
+        None,
+    );
     let count = |segment: &SealedSegment, key: &str, value: i64| {
         let filter = Some(predicate(&schema, &format!("j['{key}'] == {value}")));
         segment.count(

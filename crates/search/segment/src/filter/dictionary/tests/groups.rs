@@ -3,7 +3,7 @@
 use holdfast_types::Metric;
 
 use super::*;
-use crate::{GroupBy, GroupCast, GrowingSegment, SealedSegment, SearchSpec, grouping};
+use crate::{Compression, GroupBy, GroupCast, GrowingSegment, SealedSegment, SearchSpec, grouping};
 
 const ROWS: usize = 600;
 
@@ -23,7 +23,11 @@ fn segments(documents: Vec<Option<String>>) -> (Table, GrowingSegment, Arc<Seale
     for rows in [batch.slice(0, ROWS - 10), batch.slice(ROWS - 10, 10)] {
         growing.append(&rows, Timestamp(1), Lsn(1)).unwrap();
     }
-    let sealed = fixture::open(&schema, 1, growing.seal(&Cancel::new()).unwrap());
+    let sealed = fixture::open(
+        &schema,
+        1,
+        growing.seal(Compression::Off, &Cancel::new()).unwrap(),
+    );
     (Table { schema, batch }, growing, sealed)
 }
 

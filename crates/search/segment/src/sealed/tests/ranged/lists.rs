@@ -7,7 +7,7 @@ use holdfast_index::QueryVector;
 use holdfast_types::columns;
 
 use super::*;
-use crate::{Method, fixture::floats};
+use crate::{Compression, Method, fixture::floats};
 
 const FIELD: FieldId = FieldId(102);
 
@@ -78,7 +78,13 @@ fn every_type_of_vector_survives() {
 
         let halves = [0, 1].map(|first| {
             let keys: Vec<i64> = descending(200).into_iter().skip(first).step_by(2).collect();
-            open(&schema, 1, appended(&schema, &keys).seal(cancel).unwrap())
+            open(
+                &schema,
+                1,
+                appended(&schema, &keys)
+                    .seal(Compression::Off, cancel)
+                    .unwrap(),
+            )
         });
         let merged = merge(&halves, Timestamp::ZERO, &schema, None, cancel).unwrap();
         let pair = Pair::new(&schema, &merged.files, None);
@@ -93,7 +99,11 @@ fn rows_that_are_older_than_the_field_are_null() {
     let (new, cancel) = (schema(VectorType::Float, 4), &Cancel::new());
     let old = schema_of(vec![new.fields[0].clone()]);
     let old = open(&new, 1, sealed_files(&old, &[0, 5], 1));
-    let later = open(&new, 2, appended(&new, &[3]).seal(cancel).unwrap());
+    let later = open(
+        &new,
+        2,
+        appended(&new, &[3]).seal(Compression::Off, cancel).unwrap(),
+    );
     let merged = merge(&[old, later], Timestamp::ZERO, &new, None, cancel).unwrap();
     let all = [0, 1, 2].map(RowIdx);
     let found = open(&new, 3, merged.files).fetch(&all, &[FIELD]).unwrap();
@@ -108,7 +118,7 @@ fn searches_by_element_and_by_lists_find_the_same_by_ranges() {
     let schema = Arc::new(schema);
     let cancel = &Cancel::new();
     let fresh = appended(&schema, &descending(4_000));
-    let files = fresh.seal(cancel).unwrap();
+    let files = fresh.seal(Compression::Off, cancel).unwrap();
     let by_element = search_spec(&schema.fields[1].element(), Metric::L2, 3);
     let mut by_list = SearchSpec {
         metric: Metric::MaxSimL2,
@@ -162,7 +172,10 @@ fn golden_bytes_are_read_and_written() {
     segment
         .append(&all.unwrap(), Timestamp(10), Lsn(1))
         .unwrap();
-    let files = segment.seal(&Cancel::new()).unwrap().files;
+    let files = segment
+        .seal(Compression::Off, &Cancel::new())
+        .unwrap()
+        .files;
     let written = files.iter().find(|f| f.role == FileRole::Vector(FIELD));
     assert!(written.unwrap().bytes == golden);
 }

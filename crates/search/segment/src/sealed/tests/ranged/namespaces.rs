@@ -3,6 +3,7 @@
 use holdfast_types::{Namespace, columns};
 
 use super::*;
+use crate::Compression;
 use crate::GrowingSegment;
 
 fn with_namespaces(plain: &CollectionSchema) -> Arc<CollectionSchema> {
@@ -49,7 +50,11 @@ fn a_slice_has_the_rows_and_deletes_of_its_namespace_alone() {
                 append(alone, &plain, namespace, &keys, ts);
             }
         }
-        let pair = Pair::new(&schema, &shared.seal(cancel).unwrap(), None);
+        let pair = Pair::new(
+            &schema,
+            &shared.seal(Compression::Always, cancel).unwrap(),
+            None,
+        );
         for ((first, namespace), alone) in (0..).zip(&namespaces).zip(&alone) {
             // The delete at 15 comes before its second key is written.
             for (keys, ts) in [([first, first + 40], 15), ([first + 10, first + 50], 30)] {
@@ -138,7 +143,11 @@ fn a_slice_may_span_chunks_and_fetches_only_its_own_blocks() {
     for (namespace, rows) in namespaces.iter().zip([65_500, 100]) {
         append(&shared, &plain, namespace, &Vec::from_iter(0..rows), 10);
     }
-    let pair = Pair::new(&schema, &shared.seal(cancel).unwrap(), None);
+    let pair = Pair::new(
+        &schema,
+        &shared.seal(Compression::Off, cancel).unwrap(),
+        None,
+    );
     let spec = QuerySpec {
         filter: Some(predicate(&schema, "id % 25 == 0")),
         ..query_spec()

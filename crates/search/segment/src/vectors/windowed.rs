@@ -1,25 +1,29 @@
-//! The vectors of a file that is read by ranges.
+//! Vectors that can't be used in place: those of a file that is read by ranges, and packed terms.
 //!
 //! Each operation reads the vectors that it needs into a small temporary column, and then runs the
 //! same code as for a fully loaded column.
 
-use std::{ops::Range, sync::Arc};
+use std::{borrow::Cow, ops::Range, sync::Arc};
 
-use arrow_array::{ArrayRef, UInt32Array, cast::AsArray, new_empty_array, types::UInt32Type};
+use arrow_array::{
+    Array, ArrayRef, UInt32Array, cast::AsArray, new_empty_array, types::UInt32Type,
+};
 use holdfast_index::{
     AllowedRows, BitSet, Cancel, ListQuery, MissingBlocks, Neighbor, QueryVector, RangedFile,
-    TermStatistics, exact_distances,
+    SparseScoring, TermStatistics, exact_distances, sparse_distances,
 };
 use holdfast_types::{FieldSchema, Metric, columns};
 
-use super::{Lists, VectorColumn};
+use super::{Lists, StoredVectors, VectorColumn, array_bytes};
 use crate::{
     SearchSpec, SegmentError,
+    compression::terms,
     error::all,
     file::{
         blocks::damaged,
         ranged::{ArrayLayout, RangedArrow, runs_of},
     },
+    sparse_column,
     write::ROW_COLUMN,
 };
 
@@ -28,17 +32,100 @@ const WINDOW_BYTES: usize = 1 << 20;
 
 /// The file of a vector field.
 #[derive(Debug)]
-pub(super) struct RangedVectors {
-    file: Arc<RangedArrow>,
+pub(super) struct WindowedVectors {
+    file: Arc<VectorFile>,
     /// The positions in the file of the vectors that this column has.
     positions: Range<usize>,
-    /// The index of the vector column in the file's only record batch.
-    column: usize,
     /// The field's schema. For an array of vectors, the schema of its elements.
     field: FieldSchema,
 }
 
-impl RangedVectors {
+#[derive(Debug)]
+enum VectorFile {
+    Ranged {
+        file: RangedArrow,
+        /// The index of the vector column in the file's only record batch.
+        column: usize,
+        is_packed: bool,
+    },
+    /// A mapped file with packed terms.
+    Packed { name: String, values: ArrayRef },
+}
+
+impl VectorFile {
+    fn name(&self) -> &str {
+        match self {
+            Self::Ranged { file, .. } => file.name(),
+            Self::Packed { name, .. } => name,
+        }
+    }
+
+    /// The file and the place of its vectors, if it is read by ranges.
+    fn ranged(&self) -> Option<(&RangedArrow, &ArrayLayout)> {
+        let Self::Ranged { file, column, .. } = self else {
+            return None;
+        };
+        Some((file, vector_layout(file, *column)))
+    }
+
+    /// The number of vectors, and their bytes in the file.
+    fn size(&self) -> (usize, usize) {
+        match self {
+            Self::Packed { values, .. } => (values.len(), array_bytes(&**values)),
+            Self::Ranged { file, column, .. } => {
+                let layout = vector_layout(file, *column);
+                (layout.len(), layout.bytes())
+            }
+        }
+    }
+
+    /// Reads the position ranges `runs`, concatenated into one array of plain vectors.
+    fn read(&self, runs: &[Range<usize>]) -> Result<ArrayRef, SegmentError> {
+        match self {
+            Self::Packed { values, .. } => self.unpack(&**values, runs.iter().cloned().flatten()),
+            Self::Ranged {
+                file,
+                column,
+                is_packed,
+            } => {
+                let values = file.read(vector_layout(file, *column), runs)?;
+                if *is_packed {
+                    return self.unpack(&*values, 0..values.len());
+                }
+                Ok(values)
+            }
+        }
+    }
+
+    fn unpack(
+        &self,
+        values: &dyn Array,
+        rows: impl Iterator<Item = usize>,
+    ) -> Result<ArrayRef, SegmentError> {
+        let packed_in = Some(self.name());
+        let from = [StoredVectors { values, packed_in }];
+        sparse_column::rewrite(None, &from, rows.map(|row| (0, row)), false, &Cancel::new())
+    }
+}
+
+/// Where the vectors of a column are. For arrays of vectors, their elements.
+fn vector_layout(file: &RangedArrow, column: usize) -> &ArrayLayout {
+    let column = &file.batches[0].columns[column];
+    column.elements().unwrap_or(column)
+}
+
+impl WindowedVectors {
+    /// See [`VectorColumn::stored`].
+    pub(super) fn stored(&self) -> StoredVectors<'_> {
+        match &*self.file {
+            VectorFile::Packed { name, values } if values.len() == self.len() => StoredVectors {
+                values: &**values,
+                packed_in: Some(name),
+            },
+            file => panic!("{} was not opened as a whole", file.name()),
+        }
+    }
+
     pub(super) fn len(&self) -> usize {
         self.positions.len()
     }
@@ -48,7 +135,6 @@ impl RangedVectors {
         Self {
             file: Arc::clone(&self.file),
             positions: self.in_file(positions),
-            column: self.column,
             field: self.field.clone(),
         }
     }
@@ -59,8 +145,11 @@ impl RangedVectors {
 
     /// The blocks that are read first for the vectors at these positions.
     fn blocks_of(&self, positions: Range<usize>) -> MissingBlocks {
-        self.file
-            .blocks_of_rows(self.layout(), self.in_file(positions))
+        match self.file.ranged() {
+            Some((file, layout)) if positions.len() == layout.len() => file.blocks_of(layout),
+            Some((file, layout)) => file.blocks_of_rows(layout, self.in_file(positions)),
+            None => MissingBlocks::default(),
+        }
     }
 
     /// As [`VectorColumn::term_statistics`], but with positions in place of rows.
@@ -82,20 +171,16 @@ impl RangedVectors {
         Ok(sum)
     }
 
-    fn layout(&self) -> &ArrayLayout {
-        let column = &self.file.batches[0].columns[self.column];
-        column.elements().unwrap_or(column)
-    }
-
     /// Reads the position ranges `runs`, concatenated into one array.
     pub(super) fn read_runs(&self, runs: &[Range<usize>]) -> Result<ArrayRef, SegmentError> {
         let runs: Vec<_> = runs.iter().map(|run| self.in_file(run.clone())).collect();
-        self.file.read(self.layout(), &runs)
+        self.file.read(&runs)
     }
 
     /// The number of vectors that take about this many bytes.
     fn vectors_in(&self, bytes: usize) -> usize {
-        let each = self.layout().bytes() / self.layout().len().max(1);
+        let (vectors, all_bytes) = self.file.size();
+        let each = all_bytes / vectors.max(1);
         (bytes / each.max(1)).max(1)
     }
 
@@ -188,6 +273,7 @@ impl VectorColumn {
             }
         };
         let layout = &batch.columns[column];
+        let is_packed = terms::is_packed(file.name(), file.schema.field(column), field)?;
         // Start with an empty column, so that its type is checked.
         let none = new_empty_array(layout.data_type());
         let empty = super::check_rows(rows.as_ref(), batch.rows, len)
@@ -207,31 +293,68 @@ impl VectorColumn {
             Some(lists) => (field.element(), lists.element_count()),
             None => (field.clone(), len),
         };
-        let ranged = RangedVectors {
+        let windowed = WindowedVectors {
             positions: 0..layout.elements().unwrap_or(layout).len(),
-            file: Arc::new(file),
-            column,
+            file: Arc::new(VectorFile::Ranged {
+                file,
+                column,
+                is_packed,
+            }),
             field,
         };
         Ok(Self {
             rows,
             len,
-            ranged: Some(Arc::new(ranged)),
+            windowed: Some(Arc::new(windowed)),
             lists,
             signs: None,
             ..empty
         })
     }
 
-    /// Whether the vectors are read by ranges. Then there is no [`Self::data`].
-    pub(crate) fn is_ranged(&self) -> bool {
-        self.ranged.is_some()
+    /// Creates a column from the packed terms in a mapped file. `rows` and `len` are as in
+    /// [`Self::new`].
+    pub(crate) fn packed(
+        field: &FieldSchema,
+        (name, values): (&str, ArrayRef),
+        rows: Option<UInt32Array>,
+        len: usize,
+    ) -> Result<Self, SegmentError> {
+        super::check_rows(rows.as_ref(), values.len(), len)?;
+        // Start with an empty column, so that its type is checked.
+        let empty = Self::from_rows(field, &new_empty_array(values.data_type()))?;
+        let name = name.to_owned();
+        let windowed = WindowedVectors {
+            positions: 0..values.len(),
+            file: Arc::new(VectorFile::Packed { name, values }),
+            field: field.clone(),
+        };
+        Ok(Self {
+            rows,
+            len,
+            windowed: Some(Arc::new(windowed)),
+            ..empty
+        })
+    }
+
+    /// The column with all its vectors in memory, so that it has [`Self::data`].
+    pub(crate) fn loaded(&self) -> Result<Cow<'_, Self>, SegmentError> {
+        let Some(windowed) = &self.windowed else {
+            return Ok(Cow::Borrowed(self));
+        };
+        let values = windowed.read_runs(std::slice::from_ref(&(0..windowed.len())))?;
+        Self::new(&windowed.field, values, self.rows.clone(), self.len).map(Cow::Owned)
+    }
+
+    /// Whether the vectors are read in windows. Then there is no [`Self::data`].
+    pub(crate) fn is_windowed(&self) -> bool {
+        self.windowed.is_some()
     }
 
     /// Memory that a column which is read by ranges takes, in bytes. Otherwise 0.
     pub(crate) fn ranged_memory_bytes(&self) -> usize {
-        let ranged = self.ranged.as_ref();
-        ranged.map_or(0, |ranged| ranged.file.memory_bytes() + self.bytes())
+        let ranged = self.windowed.as_ref().and_then(|it| it.file.ranged());
+        ranged.map_or(0, |(file, _)| file.memory_bytes() + self.bytes())
     }
 
     /// The exact distances of the dense vectors at these positions.
@@ -241,12 +364,30 @@ impl VectorColumn {
         metric: Metric,
         positions: &[u32],
     ) -> Result<Vec<f32>, SegmentError> {
-        let Some(ranged) = &self.ranged else {
+        let Some(windowed) = &self.windowed else {
             return Ok(exact_distances(&self.data()?, query, metric, positions));
         };
-        let distances = ranged.in_windows(positions, |window, vectors| {
+        let distances = windowed.in_windows(positions, |window, vectors| {
             let each: Vec<u32> = (0..window.len() as u32).collect();
             vectors.distances(query, metric, &each)
+        });
+        Ok(distances?.concat())
+    }
+
+    /// The exact distances of the sparse vectors at these positions.
+    pub(crate) fn sparse_distances(
+        &self,
+        query: &[(u32, f32)],
+        scoring: SparseScoring,
+        positions: &[u32],
+    ) -> Result<Vec<f32>, SegmentError> {
+        let Some(windowed) = &self.windowed else {
+            let rows = sparse_column::rows(&*self.values)?;
+            return Ok(sparse_distances(&rows, query, scoring, positions));
+        };
+        let distances = windowed.in_windows(positions, |window, vectors| {
+            let each: Vec<u32> = (0..window.len() as u32).collect();
+            vectors.sparse_distances(query, scoring, &each)
         });
         Ok(distances?.concat())
     }
@@ -258,12 +399,12 @@ impl VectorColumn {
         lists: &[Range<usize>],
         cancel: &Cancel,
     ) -> Result<Vec<f32>, SegmentError> {
-        let Some(ranged) = &self.ranged else {
+        let Some(windowed) = &self.windowed else {
             return Ok(query.distances(&self.data()?, lists, cancel)?);
         };
         let distances = all(lists.iter().map(|list| {
             let positions: Vec<u32> = list.clone().map(|at| at as u32).collect();
-            let vectors = ranged.read(&positions, None, list.len())?;
+            let vectors = windowed.read(&positions, None, list.len())?;
             vectors.list_distances(query, std::slice::from_ref(&(0..list.len())), cancel)
         }));
         Ok(distances?.concat())
@@ -271,20 +412,14 @@ impl VectorColumn {
 
     /// The blocks of all vectors. Empty unless the column is read by ranges.
     pub(crate) fn blocks(&self) -> MissingBlocks {
-        let ranged = self.ranged.as_ref();
-        ranged.map_or_else(MissingBlocks::default, |ranged| {
-            if ranged.len() == ranged.layout().len() {
-                ranged.file.blocks_of(ranged.layout())
-            } else {
-                ranged.blocks_of(0..ranged.len())
-            }
-        })
+        let windowed = self.windowed.as_ref();
+        windowed.map_or_else(MissingBlocks::default, |it| it.blocks_of(0..it.len()))
     }
 
     /// The blocks with the dense vector of a row. Empty unless the column is read by ranges.
     pub(crate) fn blocks_of_row(&self, row: u32) -> MissingBlocks {
-        match (&self.ranged, self.position(row).map(|at| at as usize)) {
-            (Some(ranged), Some(at)) => ranged.blocks_of(at..at + 1),
+        match (&self.windowed, self.position(row).map(|at| at as usize)) {
+            (Some(windowed), Some(at)) => windowed.blocks_of(at..at + 1),
             _ => MissingBlocks::default(),
         }
     }
@@ -292,10 +427,10 @@ impl VectorColumn {
     /// The blocks with a segment row's vector, or array of vectors. Empty unless the column is read
     /// by ranges.
     pub(crate) fn blocks_of_value(&self, row: u32) -> MissingBlocks {
-        match (&self.ranged, self.lists()) {
-            (Some(ranged), Some(lists)) => {
+        match (&self.windowed, self.lists()) {
+            (Some(windowed), Some(lists)) => {
                 let elements = lists.get(row as usize).unwrap_or_default();
-                ranged.blocks_of(elements)
+                windowed.blocks_of(elements)
             }
             _ => self.blocks_of_row(row),
         }
@@ -304,10 +439,11 @@ impl VectorColumn {
     /// Divides the rows into ranges whose vectors take about `bytes` each. Empty unless the column
     /// is read by ranges.
     pub(crate) fn parts(&self, bytes: usize) -> Vec<Range<usize>> {
-        let Some(ranged) = &self.ranged else {
+        let Some(windowed) = (self.windowed.as_ref()).filter(|it| it.file.ranged().is_some())
+        else {
             return Vec::new();
         };
-        let rows = ranged.vectors_in(bytes);
+        let rows = windowed.vectors_in(bytes);
         let starts = (0..self.len).step_by(rows);
         starts.map(|at| at..self.len.min(at + rows)).collect()
     }
