@@ -16,7 +16,7 @@ use holdfast_storage::{
     archive::{ArchivedRecord, FlushMark, codec as archive},
     decode_manifest,
     delete_log::{self, DeleteLog},
-    encode_manifest, paths,
+    encode_manifest, envelope, paths,
 };
 use holdfast_types::{
     ChannelId, CollectionId, Epoch, FieldId, FileRole, IndexId, Lsn, ManifestVersion, PartitionId,
@@ -120,17 +120,17 @@ pub fn manifest(input: &[u8]) {
         // Version 5 has encrypted files.
         Some(mode) if mode & 18 == 18 => {
             let edited = edits::file(&ENCRYPTED_MANIFEST[ENVELOPE_BYTES..], input, |_| {});
-            holdfast_storage::envelope::seal(*b"HFMN", 5, &edited).to_vec()
+            seal(*b"HFMN", 5, &edited).to_vec()
         }
         // Version 3 may have mixed segments.
         Some(mode) if mode & 14 == 14 => {
             let edited = edits::file(&MIXED_MANIFEST[ENVELOPE_BYTES..], input, |_| {});
-            holdfast_storage::envelope::seal(*b"HFMN", 3, &edited).to_vec()
+            seal(*b"HFMN", 3, &edited).to_vec()
         }
         // Version 2 may name the files of other collections.
         Some(mode) if mode & 6 == 6 => {
             let edited = edits::file(payload, input, |_| {});
-            holdfast_storage::envelope::seal(*b"HFMN", 2, &edited).to_vec()
+            seal(*b"HFMN", 2, &edited).to_vec()
         }
         Some(mode) if mode & 2 != 0 => {
             checksums::envelope(*b"HFMN", &edits::file(payload, input, |_| {}))
@@ -197,7 +197,8 @@ static DELETES: LazyLock<[Vec<u8>; 2]> = LazyLock::new(|| {
     [ints, texts].map(|keys| delete_log::encode(&DeleteLog::new(keys, timestamps.clone())).to_vec())
 });
 
-/// Decodes a delete log. An accepted one must be encoded to the same bytes.
+/// Decodes a delete log. An accepted one must be encoded to the same bytes, unless it is
+/// compressed, and must survive compression.
 pub fn delete_log(input: &[u8]) {
     let Some((&which, input)) = input.split_first() else {
         return;
@@ -230,8 +231,8 @@ pub fn encrypted_object(input: &[u8]) {
     );
 }
 
-/// A file of records and a flush mark, each with its magic.
-static ARCHIVED: LazyLock<[([u8; 4], Vec<u8>); 2]> = LazyLock::new(|| {
+/// A file of records, a flush mark, and compressed files of text and of floats.
+static ARCHIVED: LazyLock<[Bytes; 4]> = LazyLock::new(|| {
     let records = (5..8).map(|lsn| ArchivedRecord {
         lsn: Lsn(lsn),
         epoch: Epoch(3),
@@ -249,9 +250,17 @@ static ARCHIVED: LazyLock<[([u8; 4], Vec<u8>); 2]> = LazyLock::new(|| {
         ts: Timestamp(400),
         shards: BTreeMap::from([(ShardId { index: 0, ..SHARD }, Lsn(0)), (SHARD, Lsn(4))]),
     };
+    let compressed = |payload: Vec<u8>| {
+        let mut file = file.clone();
+        file.records[1].payload = payload.into();
+        archive::compress_records(&file)
+    };
+    let floats = (1..500_u16).flat_map(|i| f32::from(i).sin().to_le_bytes());
     [
-        (*b"HFAR", archive::encode_records(&file).to_vec()),
-        (*b"HFAM", archive::encode_mark(&mark).to_vec()),
+        archive::encode_records(&file),
+        archive::encode_mark(&mark),
+        compressed(b"a passage, ".repeat(100)),
+        compressed(floats.collect()),
     ]
 });
 
@@ -260,16 +269,21 @@ pub fn archive_object(input: &[u8]) {
     let Some((&which, input)) = input.split_first() else {
         return;
     };
-    let (magic, valid) = &ARCHIVED[usize::from(which & 1)];
-    let bytes = Bytes::from(match input.first() {
-        Some(mode) if mode & 2 != 0 => checksums::envelope(
-            *magic,
+    let valid = &ARCHIVED[usize::from(which) % ARCHIVED.len()];
+    let bytes = match input.first() {
+        Some(mode) if mode & 2 != 0 => seal(
+            *valid.first_chunk().expect("it begins with its magic"),
+            claimed_version(valid).expect("it has a header"),
             &edits::file(&valid[ENVELOPE_BYTES..], input, |_| {}),
         ),
-        _ => edits::file(valid, input, |_| {}),
-    });
+        _ => edits::file(valid, input, |_| {}).into(),
+    };
     if let Ok(file) = archive::decode_records(&bytes) {
-        assert_eq!(archive::encode_records(&file), bytes);
+        if claimed_version(&bytes) < Some(3) {
+            assert_eq!(archive::encode_records(&file), bytes);
+        }
+        let compressed = archive::compress_records(&file);
+        assert_eq!(archive::decode_records(&compressed), Ok(file));
     }
     if let Ok(mark) = archive::decode_mark(&bytes) {
         assert_eq!(archive::encode_mark(&mark), bytes);

@@ -164,6 +164,7 @@ impl Process<'_> {
             budget,
             mut channels,
         } = backends;
+        store.attach(&catalog, &budget);
         self.fence.start(&catalog, shutdown).await?;
         Box::pin(encrypt_new_server(&catalog)).await?;
         let clock: Arc<dyn Clock> = self.clock.clone();

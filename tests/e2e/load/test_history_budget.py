@@ -25,7 +25,7 @@ SMALL_LOG = {
 
 
 class Shop(Operator):
-    """A server whose collections have a mebibyte of rows. All their numbers are that of their version."""
+    """A server whose collections have a mebibyte of rows. Each begins with the number of its version."""
 
     def __init__(self, server):
         super().__init__(server, None)
@@ -43,7 +43,11 @@ class Shop(Operator):
         )
 
     def write(self, name: str, version: int, flush: bool = False) -> None:
-        request = bulk.insert_request(name, range(ROWS), np.full((ROWS, DIM), version))
+        # Random bits don't shrink in the archive. Without the highest bit of its exponent, a float is finite.
+        bits = np.random.default_rng(version).integers(1 << 32, size=(ROWS, DIM), dtype=np.uint32)
+        vectors = (bits & np.uint32(0xBFFF_FFFF)).view(np.float32)
+        vectors[:, 0] = vectors[0, :64] = version
+        request = bulk.insert_request(name, range(ROWS), vectors)
         check_status(self.client._get_connection()._stub.Insert(request, timeout=60).status)
         if flush:
             self.client.flush(name)

@@ -8,6 +8,7 @@ import shutil
 from contextlib import closing
 
 import pytest
+from archive_files import decompressed
 from expect import UNSUPPORTED, refused
 from format_level import finish, status
 from pymilvus import DataType, MilvusClient
@@ -57,7 +58,7 @@ def test_released_data_are_at_level_5_until_the_upgrade_is_finished(start_server
 
         def files() -> list[bytes]:
             found = [path.read_bytes() for path in data.glob("objects/archive/*/*/*") if path.name[-20:].isdigit()]
-            return [it for it in found if marker.encode() in it]
+            return [it for it in found if marker.encode() in decompressed(it)]
 
         wait_until("it is archived", files)
         return files()[0][4]
@@ -83,8 +84,8 @@ def test_released_data_are_at_level_5_until_the_upgrade_is_finished(start_server
     assert before["level"] == 5 and any("multilingual" in feature for feature in before["waiting"])
     for _ in range(2):
         assert "format level 6" in finish(server).stdout
+    assert archive_version(2) == 3
     assert lose_metadata() == {"level": 6, "newest_level": 6, "processes": [], "waiting": []}
-    assert archive_version(2) == 2
 
     # The log comes back from the archive, which has files of both levels.
     server.kill9()

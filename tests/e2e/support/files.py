@@ -4,6 +4,8 @@ import contextlib
 import os
 from pathlib import Path
 
+from archive_files import decompressed
+
 
 def files_in(folder: Path) -> list[Path]:
     """Unlike `rglob`, this passes over a folder that the server removes meanwhile."""
@@ -16,11 +18,11 @@ def files_matching(folder: Path, pattern: str) -> list[Path]:
 
 
 def files_with(folder: Path, marker: bytes) -> list[Path]:
-    """The files that contain these bytes."""
+    """The files that contain these bytes, compressed or not."""
     found = []
     for path in files_in(folder):
         with contextlib.suppress(FileNotFoundError):
-            found += [path] * (marker in path.read_bytes())
+            found += [path] * (marker in decompressed(path.read_bytes()))
     return found
 
 

@@ -5,6 +5,7 @@ import os
 import struct
 from pathlib import Path
 
+from archive_files import decompressed
 from files import files_in
 from pymilvus import DataType, MilvusClient
 
@@ -53,7 +54,8 @@ def check(client: MilvusClient, name: str, numbers) -> None:
 
 def has_marker(content: bytes) -> bool:
     """Whether any part of a row is readable in these bytes."""
-    return any(marker in content for marker in MARKERS)
+    plain = decompressed(content)
+    return any(marker in plain for marker in MARKERS)
 
 
 def leaks(folder: Path, allowed: tuple[str, ...] = ("cache",)) -> list[Path]:

@@ -12,6 +12,7 @@
 //! |-----------|------------------------------------------------------------|
 //! | `names`   | the names of the objects                                   |
 //! | [`codec`] | their bytes                                                |
+//! | `file`    | reads and encodes one file, within the memory budget       |
 //! | `folders` | which folders have to be listed                            |
 //! | `listing` | which files make up the history of a timeline                  |
 //! | `repair`  | verifies single files, and writes them again               |
@@ -25,6 +26,7 @@
 mod backfill;
 mod cleanup;
 pub mod codec;
+mod file;
 mod filter;
 mod folders;
 mod level_3;
@@ -44,10 +46,8 @@ use parking_lot::Mutex;
 
 use crate::{
     StorageError, Store,
-    store::blocking,
     timeline::{ServerId, Timeline},
 };
-use codec::RecordFile;
 use names::{Kind, Name};
 
 pub use filter::{Cursor, Verdict};
@@ -56,8 +56,6 @@ pub use names::FOLDER;
 pub use repair::ArchivedFile;
 pub use sizes::FolderSizes;
 
-/// Larger buffers are not copied or verified on an async thread.
-const INLINE_BYTES_MAX: usize = 256 << 10;
 /// The number of files per folder, which is one page of a bucket's listing.
 const FOLDER_FILES: usize = 1_000;
 
@@ -237,16 +235,9 @@ impl Archive {
         } else {
             Kind::Records { start, first, last }
         };
-        let name = self.name(kind).to_string();
-        let size = records.iter().map(|record| record.payload.len()).sum();
-        let file = RecordFile {
-            server: self.server,
-            channel: self.channel,
-            timeline: self.timeline,
-            records,
-        };
-        let bytes = compute(&name, size, move || codec::encode_records(&file)).await?;
-        self.store.put_named(&name, bytes).await
+        let name = self.name(kind);
+        let bytes = self.encode(name, records).await?;
+        self.store.put_named(&name.to_string(), bytes).await
     }
 
     /// Writes a flush mark. Its position must be archived, or be in a gap.
@@ -317,18 +308,6 @@ impl Archive {
             change(writer);
         }
     }
-}
-
-/// Works on `bytes` bytes of an object, off the async threads if they are many.
-async fn compute<T: Send + 'static>(
-    name: &str,
-    bytes: usize,
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, StorageError> {
-    if bytes <= INLINE_BYTES_MAX {
-        return Ok(work());
-    }
-    blocking("convert", &name, move || Ok(work())).await
 }
 
 /// The channels that have objects in the archive.

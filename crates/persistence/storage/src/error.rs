@@ -2,6 +2,7 @@
 
 use std::{error::Error, io};
 
+use holdfast_runtime::OverBudget;
 use holdfast_types::{Code, Coded, Failure};
 
 use crate::permissions;
@@ -59,6 +60,15 @@ pub enum StorageError {
         /// Bytes that are free.
         free: u64,
     },
+    /// The memory budget has no room for the contents of a compressed object.
+    #[error("object {path} can't be decompressed; try again, or raise memory_budget")]
+    NoMemory {
+        /// The object.
+        path: String,
+        /// How much memory is lacking.
+        #[source]
+        source: OverBudget,
+    },
     /// The stored bytes are not those that were written. They are not used.
     #[error("object {path} is damaged: {problem}")]
     Damaged {
@@ -113,9 +123,10 @@ impl Coded for StorageError {
             Self::NotFound { .. } | Self::Damaged { .. } => Code::Corrupt,
             Self::AlreadyExists { .. } => Code::Conflict,
             Self::NoKey(failure) => failure.code,
-            Self::Full { .. } | Self::CacheFull { .. } | Self::NoLocalSpace { .. } => {
-                Code::QuotaExceeded
-            }
+            Self::Full { .. }
+            | Self::CacheFull { .. }
+            | Self::NoLocalSpace { .. }
+            | Self::NoMemory { .. } => Code::QuotaExceeded,
             Self::TooLarge { .. } | Self::WrongCluster { .. } => Code::Unsupported,
             Self::Unavailable { .. } => Code::Unavailable,
         }

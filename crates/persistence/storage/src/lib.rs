@@ -15,6 +15,7 @@
 //! | `metrics`      | metrics of the cache                                                        |
 //! | [`permissions`] | the remedy for a folder that this process may not use                      |
 //! | [`envelope`]   | a header with magic, version, length and checksum                           |
+//! | [`compression`] | zstd for the archive and for transfers between sites                       |
 //! | [`manifest`]   | what makes up one version of a shard                                        |
 //! | `codec`        | the encoding of manifests and pointers                                      |
 //! | [`manifests`]  | the newest manifest of each shard, moved by compare-and-set                 |
@@ -47,6 +48,7 @@ pub mod archive;
 mod cache;
 mod cipher;
 mod codec;
+pub mod compression;
 #[cfg(any(test, feature = "testing"))]
 pub mod contract;
 pub mod delete_log;

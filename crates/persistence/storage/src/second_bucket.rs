@@ -354,7 +354,8 @@ impl SecondBucket {
 
     /// Returns the second bucket, and the name by which this server claims it.
     async fn connect(&self) -> Result<(Arc<Store>, String), Failure> {
-        let second = Arc::new(Store::without_cache(self.server.connect().await?));
+        let second = Store::without_cache(self.server.connect().await?);
+        let second = Arc::new(second.attached_like(self.manifests.store()));
         let cluster = claim::owner(&*self.meta, self.server.cluster().await?).await?;
         Ok((second, cluster))
     }

@@ -37,6 +37,7 @@ mod mapping;
 mod named;
 mod outage;
 mod owner;
+mod process;
 mod repair;
 mod scratch;
 mod uncached;
@@ -79,6 +80,8 @@ pub struct Store {
     cache_folder: PathBuf,
     keys: Keys,
     space: Space,
+    /// See [`Self::attach`].
+    process: parking_lot::Mutex<Option<process::Process>>,
     backups_lock: tokio::sync::Mutex<()>,
 }
 
@@ -156,6 +159,7 @@ impl Store {
             cache_folder: root.to_owned(),
             keys: Keys::default(),
             space: Space::default(),
+            process: parking_lot::Mutex::default(),
             backups_lock: tokio::sync::Mutex::default(),
         })
     }
@@ -178,6 +182,7 @@ impl Store {
             cache_folder: cache.folder.clone(),
             keys,
             space: Space::default(),
+            process: parking_lot::Mutex::default(),
             backups_lock: tokio::sync::Mutex::default(),
             backing: Backing::Remote {
                 cache: Some(opened),
@@ -197,6 +202,7 @@ impl Store {
             cache_folder: std::env::temp_dir(),
             keys: Keys::default(),
             space: Space::default(),
+            process: parking_lot::Mutex::default(),
             backups_lock: tokio::sync::Mutex::default(),
             backing: Backing::Remote {
                 cache: None,

@@ -11,7 +11,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_types::Lsn;
 
 use super::{
-    Archive, Listing, Writer,
+    Archive, ArchivedRecord, Listing, Writer,
     folders::first_for,
     listing::File,
     names::{Folder, Name},
@@ -54,12 +54,8 @@ impl Archive {
             else {
                 continue;
             };
-            let mut records = Vec::new();
-            match self.read_files(files, files[0].first, &mut records).await {
-                Ok(()) => {
-                    self.put_into(folder.start, records).await?;
-                    has_combined = true;
-                }
+            match self.combine(folder.start, files).await {
+                Ok(any) => has_combined |= any,
                 Err(error @ (StorageError::Damaged { .. } | StorageError::NotFound { .. })) => {
                     tracing::warn!(%error, "files of the archive can't be combined");
                 }
@@ -68,6 +64,29 @@ impl Archive {
         }
         self.remember(|writer| (writer.swept, writer.combined) = (combined, listing.last()));
         Ok(has_combined)
+    }
+
+    /// Combines files of the folder that begins at `start`. Returns whether any were combined. They
+    /// are grouped again once they are fetched, because a small file may have much when it is
+    /// decompressed.
+    async fn combine(&self, start: Lsn, files: &[File]) -> Result<bool, StorageError> {
+        let mut fetched = Vec::new();
+        self.fetch_files(files, &mut fetched).await?;
+        let expanded = Vec::from_iter(fetched.iter().map(|it| it.file));
+        let groups = groups(&expanded);
+        for group in &groups {
+            let ends = group[0].last..=group[group.len() - 1].last;
+            let mut records: Vec<ArchivedRecord> = Vec::new();
+            for file in &fetched {
+                if ends.contains(&file.file.last) {
+                    let last = records.last().map(|record| record.lsn);
+                    let found = self.decode(file.clone()).await?;
+                    records.extend(found.into_iter().filter(|it| Some(it.lsn) > last));
+                }
+            }
+            self.put_into(start, records).await?;
+        }
+        Ok(!groups.is_empty())
     }
 
     /// Lists the folders with records up to `unneeded`, and those with records after `swept`.

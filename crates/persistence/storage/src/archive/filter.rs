@@ -18,8 +18,6 @@ use prost::Message;
 use super::{
     Archive, ArchiveError, ArchivedRecord, Listing,
     cleanup::DELETES,
-    codec::{self, RecordFile},
-    compute,
     folders::{Overview, first_for},
     listing::{File, ends},
     names::{Kind, Name},
@@ -231,17 +229,10 @@ impl Archive {
             first: file.first,
             last: file.last,
         };
-        let name = Name { kind, ..file.name }.to_string();
-        let size = records.iter().map(|record| record.payload.len()).sum();
-        let filtered = RecordFile {
-            server: self.server,
-            channel: self.channel,
-            timeline: file.name.timeline,
-            records,
-        };
-        let bytes = compute(&name, size, move || codec::encode_records(&filtered)).await?;
+        let name = Name { kind, ..file.name };
+        let bytes = self.encode(name, records).await?;
         let freed = file.size.saturating_sub(bytes.len() as u64);
-        self.store.put_named(&name, bytes).await?;
+        self.store.put_named(&name.to_string(), bytes).await?;
         if kind != file.name.kind {
             self.store.delete_named(&file.name.to_string()).await?;
         }

@@ -1,23 +1,33 @@
 //! Reads the records of a channel from a position on.
 
+use std::collections::VecDeque;
+
 use futures::{
-    StreamExt, future,
+    StreamExt,
     stream::{self, BoxStream},
 };
 use holdfast_types::Lsn;
 
-use super::{Archive, ArchiveError, ArchivedRecord, Listing, codec, compute, listing::File};
+use super::{
+    Archive, ArchiveError, ArchivedRecord, Listing,
+    file::{Fetched, READS},
+};
 use crate::StorageError;
-use crate::timeline::check_server;
 
-/// Maximum files that are read concurrently.
-const READS: usize = 32;
-/// Approximate maximum bytes of one batch.
+/// Approximate maximum bytes of one batch, and of the files that are fetched for it.
 const BATCH_BYTES: u64 = 16 << 20;
 /// How many times the files are relisted for one batch. They change when they are combined.
 const LISTINGS_MAX: usize = 3;
 /// Later folders that are listed together with the one that has the next record.
 const FOLDERS_AHEAD: usize = 1;
+
+/// What a reader keeps from one batch to the next.
+#[derive(Default)]
+struct Reader {
+    listing: Option<Listing>,
+    /// Files that were fetched and did not fit into a batch yet, without a gap between them.
+    ahead: VecDeque<Fetched>,
+}
 
 impl Archive {
     /// Streams the records from `from` on (0 means 1) in batches: in order, each once, none left out.
@@ -26,11 +36,11 @@ impl Archive {
     /// damaged file come first.
     #[must_use]
     pub fn read(&self, from: Lsn) -> BoxStream<'static, Result<Vec<ArchivedRecord>, ArchiveError>> {
-        let start = (self.clone(), None, from.max(Lsn(1)));
-        let batches = stream::try_unfold(start, |(archive, mut listing, next)| async move {
-            let batch = archive.read_batch(&mut listing, next).await?;
+        let start = (self.clone(), Reader::default(), from.max(Lsn(1)));
+        let batches = stream::try_unfold(start, |(archive, mut reader, next)| async move {
+            let batch = archive.read_batch(&mut reader, next).await?;
             let after = batch.last().map(|record| record.lsn.next());
-            Ok(after.map(|next| (batch, (archive, listing, next))))
+            Ok(after.map(|next| (batch, (archive, reader, next))))
         });
         batches.boxed()
     }
@@ -38,9 +48,37 @@ impl Archive {
     /// Reads a batch of records from `next` on. The batch is empty at the end of the archive.
     async fn read_batch(
         &self,
-        listing: &mut Option<Listing>,
+        Reader { listing, ahead }: &mut Reader,
         next: Lsn,
     ) -> Result<Vec<ArchivedRecord>, ArchiveError> {
+        let has_next = |it: &Fetched| (it.file.first..=it.file.last).contains(&next);
+        if !ahead.front().is_some_and(has_next) {
+            *ahead = self.fetch_from(listing, next).await?;
+        }
+        let mut records: Vec<ArchivedRecord> = Vec::new();
+        let mut bytes = 0;
+        while let Some(fetched) =
+            ahead.pop_front_if(|it| records.is_empty() || bytes + it.file.size <= BATCH_BYTES)
+        {
+            bytes += fetched.file.size;
+            let next = records.last().map_or(next, |record| record.lsn.next());
+            match self.decode(fetched).await {
+                Ok(found) => records.extend(found.into_iter().filter(|it| it.lsn >= next)),
+                Err(error) if records.is_empty() => return Err(error.into()),
+                // The next batch begins with the file that failed.
+                Err(_) => ahead.clear(),
+            }
+        }
+        self.before_removed(records)
+    }
+
+    /// Fetches some files, of which the first has the record `next`. Returns none at the end of the
+    /// archive.
+    async fn fetch_from(
+        &self,
+        listing: &mut Option<Listing>,
+        next: Lsn,
+    ) -> Result<VecDeque<Fetched>, ArchiveError> {
         listing.take_if(|known| known.has_more && known.files_from(next).is_empty());
         let mut listings = 0;
         loop {
@@ -55,7 +93,7 @@ impl Archive {
                 }
             };
             self.admit_filtered(&mut known);
-            match self.read_listed(&known, next).await {
+            match self.fetch_listed(&known, next).await {
                 // A gap is rechecked too: a listing is not a snapshot of the store.
                 Err(
                     ArchiveError::Gap { .. } | ArchiveError::Storage(StorageError::NotFound { .. }),
@@ -68,13 +106,13 @@ impl Archive {
         }
     }
 
-    async fn read_listed(
+    async fn fetch_listed(
         &self,
         listing: &Listing,
         next: Lsn,
-    ) -> Result<Vec<ArchivedRecord>, ArchiveError> {
+    ) -> Result<VecDeque<Fetched>, ArchiveError> {
         if next > listing.last() && !listing.has_more {
-            return Ok(Vec::new());
+            return Ok(VecDeque::new());
         }
         let files = listing.files_from(next);
         let mut count = 0;
@@ -96,48 +134,11 @@ impl Archive {
                 last: later.map_or(listing.last(), |file| Lsn(file.first.0 - 1)),
             });
         }
-        let mut records = Vec::new();
-        match self.read_files(&files[..count], next, &mut records).await {
-            Err(error) if records.is_empty() => Err(error.into()),
-            // The next batch begins with the file that failed.
-            _ => self.before_removed(records),
+        let mut fetched = VecDeque::new();
+        match self.fetch_files(&files[..count], &mut fetched).await {
+            Err(error) if fetched.is_empty() => Err(error.into()),
+            // A later batch begins with the file that failed.
+            _ => Ok(fetched),
         }
-    }
-
-    /// Adds the records from `next` on to `records`, up to the first file that can't be read. There
-    /// must be no gap between the files.
-    pub(super) async fn read_files(
-        &self,
-        files: &[File],
-        mut next: Lsn,
-        records: &mut Vec<ArchivedRecord>,
-    ) -> Result<(), StorageError> {
-        for some in files.chunks(READS) {
-            for read in future::join_all(some.iter().map(|file| self.read_file(*file))).await {
-                records.extend(read?.into_iter().filter(|record| record.lsn >= next));
-                next = records.last().map_or(next, |record| record.lsn.next());
-            }
-        }
-        Ok(())
-    }
-
-    pub(super) async fn read_file(&self, file: File) -> Result<Vec<ArchivedRecord>, StorageError> {
-        let name = file.name.to_string();
-        let bytes = self.store.get_named(&name).await?;
-        let decoded = compute(&name, bytes.len(), move || codec::decode_records(&bytes)).await?;
-        let mut found = decoded.map_err(|problem| StorageError::damaged(&name, problem))?;
-        check_server(self.server, found.server)
-            .map_err(|problem| StorageError::damaged(&name, problem))?;
-        let span = (
-            found.records[0].lsn,
-            found.records[found.records.len() - 1].lsn,
-        );
-        let is_named = file.name.span() == Some(span);
-        if !is_named || (found.channel, found.timeline) != (self.channel, file.name.timeline) {
-            let problem = "it has other records than its name says";
-            return Err(StorageError::damaged(&name, problem));
-        }
-        found.records.retain(|record| record.lsn <= file.last);
-        Ok(found.records)
     }
 }

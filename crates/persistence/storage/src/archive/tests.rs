@@ -1,12 +1,14 @@
 //! The archive over a folder: overlaps, gaps, damage, timelines and clean-up.
 
+mod compressed;
+
 use std::ops::RangeInclusive;
 
 use futures::StreamExt;
 use holdfast_types::CollectionId;
 use proptest::prelude::*;
 
-use super::*;
+use super::{codec::RecordFile, *};
 use crate::timeline::Timeline;
 
 const CHANNEL: ChannelId = ChannelId(3);

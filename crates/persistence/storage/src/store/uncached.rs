@@ -36,6 +36,7 @@ impl Store {
             cache_folder: self.cache_folder.clone(),
             keys: self.keys.clone(),
             space: Space::default(),
+            process: self.process.lock().clone().into(),
             backups_lock: tokio::sync::Mutex::default(),
             objects: Arc::clone(&self.objects),
             scratch_folder: self.scratch_folder.clone(),
