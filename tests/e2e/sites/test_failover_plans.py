@@ -7,7 +7,7 @@ import homes
 import pytest
 from files import files_matching
 from regions import TIMEOUT, run_regions
-from rest_rows import call, create, put, rows
+from rest_rows import call, create, noise, put, rows
 from server import run_holdfast, wait_until
 from verdict import printed_command, verdict, wait_until_safe
 
@@ -140,7 +140,7 @@ def test_the_verdict_counts_the_records_that_a_slow_site_lacks(tmp_path, servers
         west.env["HOLDFAST_REGION__BANDWIDTH_MAX"] = "2000"
         west.start(TIMEOUT).wait_for("standby")
         for key in range(10):
-            put(east, range(10 * key, 10 * key + 10), "x" * 50_000)
+            put(east, range(10 * key, 10 * key + 10), noise(50_000))
         found = verdict(east.operate)
         east.kill9()
         run_holdfast(*printed_command(found), timeout=TIMEOUT)

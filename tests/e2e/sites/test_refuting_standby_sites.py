@@ -26,7 +26,7 @@ from refuting_copies import (
     write,
 )
 from regions import TIMEOUT, run_regions
-from rest_rows import call, create, delete
+from rest_rows import call, create, delete, noise
 from second_bucket import last_record
 from server import StartFailed, wait_until
 from slow_copy import large_rows, restart
@@ -289,7 +289,8 @@ def test_a_standby_site_is_lost_that_is_the_home_of_a_database(pair):
     wait_until_whole(west)
     restart(east, bandwidth=2000).wait_for("primary")
     wait_until_whole(west)
-    write(west, range(6), "x" * 50_000, dbName="shop")
+    for key in range(6):
+        write(west, [key], noise(50_000), dbName="shop")
     lose_primary(west, east, cause=SILENT)
 
 

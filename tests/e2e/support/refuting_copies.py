@@ -14,7 +14,7 @@ from pathlib import Path
 
 from files import files_in
 from regions import TIMEOUT, Site, run_regions
-from rest_rows import call, create, succeeds
+from rest_rows import call, create, noise, succeeds
 from second_bucket import LOCATION, wait_for_second
 from server import Server, run_holdfast, wait_until
 from slow_copy import restart
@@ -292,4 +292,5 @@ def slow_down(east: Site, west: Site) -> None:
     wait_until_whole(east)
     restart(west, bandwidth=2000).wait_for("standby")
     wait_until_whole(east)
-    write(east, range(6), "x" * 50_000, "ballast")
+    for key in range(6):
+        write(east, [key], noise(50_000), "ballast")

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import base64
 import itertools
 import json
+import random
 import threading
 import urllib.request
 from contextlib import contextmanager
@@ -46,6 +48,11 @@ def create(site, name: str = "books") -> None:
 
 def put(site, ids, by: str, name: str = "books") -> None:
     call(site, "entities/upsert", collectionName=name, data=[{"id": i, "vector": [i, 1], "by": by} for i in ids])
+
+
+def noise(length: int) -> str:
+    """A text that compression can shorten only by a quarter."""
+    return base64.b64encode(random.randbytes(length)).decode()[:length]
 
 
 def delete(site, ids) -> None:

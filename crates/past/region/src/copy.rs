@@ -34,6 +34,7 @@ pub(crate) use self::{
     keys::{Keys, is_definition},
     objects::Fetched,
 };
+use crate::compressed::decompress;
 
 /// Number of objects that are copied concurrently. Each takes up to 16 MiB of memory.
 const OBJECTS: usize = 8;
@@ -134,6 +135,7 @@ impl Copier {
             topology: topology(&self.catalog)?.to_bytes(),
             group: self.group.clone(),
             newest_level: FormatLevel::NEWEST.number(),
+            accepts_compressed: true,
             ..request
         };
         let address = self.address.clone();
@@ -141,12 +143,15 @@ impl Copier {
         let answer = client.follow(request).await;
         let messages = answer.map_err(|status| failure_of(&address, &status))?;
         let limit = Arc::clone(&self.limit);
+        let store = Arc::clone(self.store());
         let bodies = messages.into_inner().then(move |message| {
             let limit = Arc::clone(&limit);
+            let store = Arc::clone(&store);
             let message = message.map_err(|status| failure_of(&address, &status));
             async move {
                 let message = message?;
                 let bytes = message.encoded_len() as u64;
+                let message = decompress(message, &store).await?;
                 let kind = match message.body {
                     Some(Body::Records(_) | Body::Progress(_)) => "records",
                     Some(

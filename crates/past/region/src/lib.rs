@@ -9,6 +9,7 @@
 //! | `records`  | the records of a channel, from the log or the archive   |
 //! | `serve`    | what a primary answers its standby sites                |
 //! | `copy`     | keys and objects of the primary into the stores here    |
+//! | `compressed` | replies between sites, made smaller                   |
 //! | `seed`     | makes this site a copy of its primary                   |
 //! | `follow`   | keeps it one                                            |
 //! | `elected`  | keeps a replaced process from doing either              |
@@ -37,6 +38,7 @@
 //! | `homes`    | databases that have a primary of their own              |
 //! | `verify`   | compares the sites                                      |
 
+mod compressed;
 mod copy;
 mod elected;
 mod failover;

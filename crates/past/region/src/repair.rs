@@ -138,6 +138,7 @@ impl Replicas for Region {
                 path: object.path.to_string(),
                 offset: 0,
                 size: object.size,
+                accepts_compressed: false,
             };
             let Ok(parts) = answer(&site, client.read_object(request)).await else {
                 continue;
@@ -181,6 +182,7 @@ impl Replicas for Region {
                 channel: channel.0,
                 first,
                 last,
+                accepts_compressed: false,
             };
             let Ok(reply) = answer(&site, client.read_archive(request)).await else {
                 continue;

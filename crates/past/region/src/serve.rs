@@ -13,7 +13,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{
-    StreamExt,
+    StreamExt, TryFutureExt,
     stream::{self, BoxStream},
 };
 use holdfast_meta::topology::{Group, Topology};
@@ -26,7 +26,7 @@ use holdfast_storage::{ObjectPath, StorageError};
 use holdfast_types::{ChannelId, Code, CollectionId, Failure, Timestamp};
 use tonic::{Request, Response, Status};
 
-use crate::Region;
+use crate::{Region, compressed::compress};
 
 /// Maximum size of a request. It is decoded before its sender is known.
 const REQUEST_BYTES_MAX: usize = 256 << 10;
@@ -167,8 +167,14 @@ impl Replication for Region {
     ) -> Result<Response<Self::FollowStream>, Status> {
         let admitted = self.proxy.admission.admit_stream("FollowRegion", request);
         let (request, mut is_admitted) = admitted.await?;
+        // Compressing would delay the acknowledgements that wait for the standby site.
+        let is_awaited = self.fence.policy.is_synchronous() && !request.is_seeding;
+        let compresses = request.accepts_compressed && !is_awaited;
+        let feed = feed::start(self.clone(), request).then(move |message| async move {
+            let message = compress(message?, compresses).await;
+            message.map_err(|failure| status_of(&failure))
+        });
         // After a revocation the site calls again, with the login that it has by then.
-        let feed = feed::start(self.clone(), request);
         let feed = feed.take_while(move |_| std::future::ready(is_admitted()));
         Ok(self.until_shutdown(feed.boxed()))
     }
@@ -197,7 +203,12 @@ impl Replication for Region {
             .admission
             .admit_site("ReadObject", request)
             .await?;
-        let pb::ReadObjectRequest { path, offset, size } = request;
+        let pb::ReadObjectRequest {
+            path,
+            offset,
+            size,
+            accepts_compressed,
+        } = request;
         self.topology().map_err(|failure| status_of(&failure))?;
         let path = ObjectPath::parse(&path);
         let path = path.map_err(|error| status_of(&Failure::invalid(format!("path: {error}"))))?;
@@ -207,14 +218,20 @@ impl Replication for Region {
             let path = path.clone();
             async move {
                 let end = start.saturating_add(PART_BYTES).min(size);
-                let failure = match store.read_part(&path, start..end).await {
-                    Ok(bytes) => return Ok(pb::ObjectPart { bytes }),
-                    Err(gone @ StorageError::NotFound { .. }) => {
-                        Failure::new(Code::SnapshotTooOld, gone.to_string())
+                let part = match store.read_part(&path, start..end).await {
+                    Ok(bytes) => {
+                        let part = pb::ObjectPart {
+                            bytes,
+                            ..Default::default()
+                        };
+                        compress(part, accepts_compressed).await
                     }
-                    Err(error) => error.into(),
+                    Err(gone @ StorageError::NotFound { .. }) => {
+                        Err(Failure::new(Code::SnapshotTooOld, gone.to_string()))
+                    }
+                    Err(error) => Err(error.into()),
                 };
-                Err(status_of(&failure))
+                part.map_err(|failure| status_of(&failure))
             }
         };
         let starts = stream::iter((offset..size).step_by(PART_BYTES as usize));
@@ -278,7 +295,9 @@ impl Replication for Region {
             .admission
             .admit_site("ReadArchive", request)
             .await?;
-        let reply = self.answer_read_archive(request).await;
+        let compresses = request.accepts_compressed;
+        let reply = self.answer_read_archive(request);
+        let reply = reply.and_then(|it| compress(it, compresses)).await;
         reply.map(Response::new).map_err(|it| status_of(&it))
     }
 

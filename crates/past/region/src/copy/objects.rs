@@ -18,6 +18,7 @@ use tokio::sync::Semaphore;
 use tonic::Streaming;
 
 use super::{Copier, OBJECTS, client, received};
+use crate::compressed::decompress;
 
 /// How many times in a row a broken transfer is resumed.
 const ATTEMPTS_MAX: u32 = 30;
@@ -258,7 +259,6 @@ impl Copier {
                 }
             };
             let bytes = part.len() as u64;
-            self.account_for("objects", bytes).await;
             Ok::<_, Failure>(Some((part, (open, offset + bytes))))
         })
     }
@@ -277,6 +277,7 @@ impl Copier {
                     path: object.path.to_string(),
                     offset,
                     size: object.size,
+                    accepts_compressed: true,
                 };
                 let mut client = client(self.connection_for_objects()?);
                 let answer = client.read_object(request).await;
@@ -284,10 +285,17 @@ impl Copier {
             }
         };
         let part = parts.message().await.map_err(failed)?;
-        let part = part
-            .map(|part| part.bytes)
-            .filter(|bytes| !bytes.is_empty());
-        part.ok_or_else(|| Failure::new(Code::Unavailable, "the primary has ended a transfer"))
+        let part = part.unwrap_or_default();
+        let bytes = part.bytes.len() + part.compressed.len();
+        self.account_for("objects", bytes as u64).await;
+        let part = decompress(part, self.store()).await?;
+        if part.bytes.is_empty() {
+            return Err(Failure::new(
+                Code::Unavailable,
+                "the primary has ended a transfer",
+            ));
+        }
+        Ok(part.bytes)
     }
 
     /// Counts received bytes, and throttles them to the bandwidth that records leave unused.

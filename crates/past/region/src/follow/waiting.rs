@@ -106,6 +106,7 @@ mod tests {
             channel,
             first,
             payloads,
+            ..Default::default()
         }
     }
 

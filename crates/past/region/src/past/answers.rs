@@ -106,7 +106,7 @@ impl Region {
         let mut reply = pb::ReplicatedRecords {
             channel: channel.0,
             first: request.first.max(1),
-            payloads: Vec::new(),
+            ..Default::default()
         };
         let mut batches = archive.read(Lsn(reply.first));
         let mut bytes = 0;

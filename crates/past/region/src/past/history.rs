@@ -18,7 +18,10 @@ use holdfast_types::{ChannelId, Code, CollectionId, Failure, Lsn, Timestamp};
 use tonic::{Response, Status};
 
 use super::answers::OBJECTS_MAX;
-use crate::copy::{Copier, Keys, client, topology};
+use crate::{
+    compressed::decompress,
+    copy::{Copier, Keys, client, topology},
+};
 
 /// The history of a primary, as far as it concerns one group.
 struct Listed {
@@ -157,12 +160,14 @@ impl Copier {
             channel: channel.0,
             first: range.start().0,
             last: range.end().0,
+            accepts_compressed: true,
         };
         let mut client = client(self.connection_for_objects()?);
         let records = self.answer(client.read_archive(request).await)?;
-        let bytes = records.payloads.iter().map(|it| it.len() as u64).sum();
+        let received = records.payloads.iter().chain([&records.compressed]);
+        let bytes = received.map(|it| it.len() as u64).sum();
         self.account_for("records", bytes).await;
-        Ok(records)
+        decompress(records, self.store()).await
     }
 
     /// The position up to which the archive of a site that has lost a failover stays valid.

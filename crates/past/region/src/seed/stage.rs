@@ -381,6 +381,7 @@ mod tests {
             channel: 1,
             first: 2,
             payloads: vec!["p".into()],
+            ..Default::default()
         }];
         assert_eq!(
             pb::StagedRecords { batches }.encode_to_vec(),

@@ -219,7 +219,10 @@ impl Feed {
     }
 
     async fn send(&self, body: Body) -> Result<(), Failure> {
-        let sent = self.out.send(Ok(pb::FollowMessage { body: Some(body) }));
+        let sent = self.out.send(Ok(pb::FollowMessage {
+            body: Some(body),
+            ..Default::default()
+        }));
         let left = |_| Failure::new(Code::Unavailable, "the standby site has left");
         sent.await.map_err(left)
     }
