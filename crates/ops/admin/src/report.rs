@@ -8,12 +8,12 @@ use holdfast_meta::{Catalog, CatalogSnapshot, CollectionMeta};
 use holdfast_node_api::{Coordinator, QueryNode};
 use holdfast_query_node::QueryNodeService;
 use holdfast_restore::scrub::Findings;
-use holdfast_storage::{Store, monitor::Monitors, second_bucket::Progress};
+use holdfast_storage::{Store, monitor::Monitors, second_bucket::Progress, space::Usage};
 use holdfast_stream_node::{ChannelRole, ChannelStatus, StreamNodeService};
 use holdfast_types::{Code, CollectionId, Failure, ShardId};
 use serde::{Deserialize, Serialize};
 
-use crate::status::{FailingStore, IndexingStatus, SecondBucketStatus, StorageStatus};
+use crate::status::{FailingStore, IndexingStatus, SecondBucketStatus, StorageStatus, StoredBytes};
 
 /// Number of damaged objects that a report names.
 const DAMAGE_MAX: usize = 20;
@@ -45,6 +45,9 @@ pub struct Report {
     /// The bytes in the store, if this process has the active coordinator.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) storage: Option<StorageStatus>,
+    /// The bytes of each collection in the store, if this process has the active coordinator.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) stored: Vec<StoredReport>,
     /// The second bucket, if this process writes to one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) second_bucket: Option<SecondBucketStatus>,
@@ -63,6 +66,7 @@ impl Report {
     /// Keeps only the collections for whose database and name `is_seen` is true.
     pub fn only(mut self, is_seen: impl Fn(&str, &str) -> bool) -> Self {
         self.collections.retain(|c| is_seen(&c.database, &c.name));
+        self.stored.retain(|c| is_seen(&c.database, &c.name));
         if let Some(counts) = &mut self.row_counts {
             counts.retain(|c| is_seen(&c.database, &c.name));
         }
@@ -133,6 +137,15 @@ pub(crate) struct RowCount {
     pub(crate) is_exact: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) indexing: Option<IndexingStatus>,
+}
+
+/// The bytes of a collection in the store.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StoredReport {
+    pub(crate) id: i64,
+    pub(crate) database: String,
+    pub(crate) name: String,
+    pub(crate) stored: StoredBytes,
 }
 
 /// Why a collection can't be served.
@@ -306,6 +319,7 @@ impl Reporter {
                 problem: fault.problem,
                 nodes: vec![me.to_string()],
             });
+        let usage = store.space().usage();
         Report {
             node: me.to_string(),
             failing_stores: failing_stores.collect(),
@@ -314,7 +328,8 @@ impl Reporter {
             channels: channel_statuses.map(Into::into).collect(),
             collections,
             row_counts: None,
-            storage: store.space().usage().map(Into::into),
+            stored: usage.iter().flat_map(|it| stored(&catalog, it)).collect(),
+            storage: usage.map(Into::into),
             problems: problems.into_iter().map(problem).collect(),
             members: members.iter().map(Into::into).collect(),
             open_to_all,
@@ -348,6 +363,20 @@ impl From<ChannelStatus> for ChannelReport {
 pub(crate) fn database(catalog: &CatalogSnapshot, collection: &CollectionMeta) -> String {
     let found = catalog.database_by_id(collection.database);
     found.map_or_else(String::new, |database| database.name.clone())
+}
+
+/// Reports the bytes of the collections that existed when `usage` was measured.
+fn stored(catalog: &CatalogSnapshot, usage: &Usage) -> Vec<StoredReport> {
+    let reports = catalog.collections().filter_map(|meta| {
+        let bytes = (*usage.by_collection.get(&meta.id)?)?;
+        Some(StoredReport {
+            id: meta.id.0,
+            database: database(catalog, meta),
+            name: meta.name.clone(),
+            stored: bytes.into(),
+        })
+    });
+    reports.collect()
 }
 
 /// Reports what a query-node must serve, and adds collections that it can't serve to `problems`.

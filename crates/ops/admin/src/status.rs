@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 
 use holdfast_meta_etcd::health::{MemberHealth, MemberState};
 use holdfast_node_api::coordinator::Indexing;
-use holdfast_storage::space::Usage;
+use holdfast_storage::space::{CollectionBytes, Usage};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -251,10 +251,36 @@ pub struct CollectionStatus {
     /// How far its graphs and IVF lists are, unless all are built.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub indexing: Option<IndexingStatus>,
+    /// Its bytes in the store. Absent until the active coordinator has measured them, if that is of
+    /// release 0.6.0, or if a manifest is damaged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stored: Option<StoredBytes>,
     /// Number of replicas that were requested; 0 if no query-node serves it.
     pub replicas: u32,
     /// Its flushed rows by query-node.
     pub nodes: Vec<ServedPart>,
+}
+
+/// What the files of a collection take in the store, at the time `storage.measured`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct StoredBytes {
+    /// The flushed rows, including deleted ones that no merge has removed yet.
+    pub rows_bytes: u64,
+    /// The indexes of those rows.
+    pub indexes_bytes: u64,
+    /// Replaced files that only the recovery window needs. The archive is not included, because
+    /// collections share its files.
+    pub history_bytes: u64,
+}
+
+impl From<CollectionBytes> for StoredBytes {
+    fn from(bytes: CollectionBytes) -> Self {
+        Self {
+            rows_bytes: bytes.rows,
+            indexes_bytes: bytes.indexes,
+            history_bytes: bytes.window,
+        }
+    }
 }
 
 /// The graphs and IVF lists that a collection still needs.

@@ -90,6 +90,12 @@ interface NodeStatus {
   problem?: string | null;
 }
 
+interface StoredBytes {
+  rows_bytes: number;
+  indexes_bytes: number;
+  history_bytes: number;
+}
+
 interface ClusterStatus {
   nodes: NodeStatus[];
   coordinator: string | null;
@@ -122,6 +128,7 @@ interface ClusterStatus {
     rows: number | null;
     rows_are_estimated: boolean;
     indexing?: { summary: string };
+    stored?: StoredBytes;
     replicas: number;
     nodes: { node: string; segments: number; rows: number; bytes: number; opening: number }[];
   }[];

@@ -59,6 +59,8 @@ pub struct Usage {
     pub garbage: u64,
     /// The bytes and the rows of the present files of each collection.
     pub collections: BTreeMap<CollectionId, (u64, u64)>,
+    /// The bytes of each collection by purpose, or `None` if one of its manifests is damaged.
+    pub by_collection: BTreeMap<CollectionId, Option<CollectionBytes>>,
     /// The limit for [`Self::history`].
     pub history_max: Option<u64>,
     /// Where the history begins, if there is any.
@@ -71,7 +73,28 @@ pub struct Usage {
     pub measured: Timestamp,
 }
 
+/// The stored bytes of one collection. The archive is not among them, because the collections of a
+/// channel share its files.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CollectionBytes {
+    /// The present files other than indexes, with their dead rows. A file that a branch shares
+    /// counts for both collections.
+    pub rows: u64,
+    /// The present index files.
+    pub indexes: u64,
+    /// The collection's part of [`Usage::window`].
+    pub window: u64,
+}
+
 impl Usage {
+    /// Changes the bytes of a collection, unless they are unknown.
+    pub(crate) fn count_for(&mut self, id: CollectionId, add: impl FnOnce(&mut CollectionBytes)) {
+        let entry = self.by_collection.entry(id);
+        if let Some(bytes) = entry.or_insert(Some(CollectionBytes::default())) {
+            add(bytes);
+        }
+    }
+
     /// The bytes that history takes.
     #[must_use]
     pub fn history(&self) -> u64 {

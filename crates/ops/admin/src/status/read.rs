@@ -452,6 +452,10 @@ impl Cluster {
             collection.rows_are_estimated = count.rows.is_some() && !count.is_exact;
         }
         for (node, status) in self.answers() {
+            for report in &status.report.stored {
+                let collection = named(report.id, &report.database, &report.name);
+                of.entry(report.id).or_insert(collection).stored = Some(report.stored);
+            }
             for served in &status.report.collections {
                 let collection = named(served.id, &served.database, &served.name);
                 let collection = of.entry(served.id).or_insert(collection);

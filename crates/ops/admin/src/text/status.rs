@@ -48,6 +48,7 @@ pub fn text(status: &Status) -> String {
     text.push('\n');
     print_collections(&status.collections, &mut text);
     print_problems(status, &mut text);
+    print_stored(&status.collections, &mut text);
     if let (Some(logs), Some(damaged)) = (&status.logs, &status.damaged_logs) {
         text.push('\n');
         print_logs(logs, &mut text);
@@ -200,10 +201,6 @@ fn print_collections(collections: &[CollectionStatus], text: &mut String) {
         0 => format!("{}: {}", part.node, part.segments),
         opening => format!("{}: {} ({opening} being opened)", part.node, part.segments),
     };
-    let name_of = |collection: &CollectionStatus| match &*collection.database {
-        "" | DEFAULT_DATABASE => collection.name.clone(),
-        database => format!("{database}.{}", collection.name),
-    };
     for collection in collections {
         table.row([
             name_of(collection),
@@ -222,6 +219,31 @@ fn print_collections(collections: &[CollectionStatus], text: &mut String) {
         if let Some(indexing) = &collection.indexing {
             *text += &format!("indexing {}: {}\n", name_of(collection), indexing.summary);
         }
+    }
+}
+
+/// Appends a table of the bytes by collection, if the server has measured any.
+fn print_stored(collections: &[CollectionStatus], text: &mut String) {
+    if collections.iter().all(|it| it.stored.is_none()) {
+        return;
+    }
+    let mut table = Table::new(&["STORED", "ROWS", "INDEXES", "HISTORY WITHOUT THE ARCHIVE"]);
+    for collection in collections {
+        let cells = match collection.stored {
+            Some(it) => [it.rows_bytes, it.indexes_bytes, it.history_bytes]
+                .map(|bytes| ByteSize(bytes).to_string()),
+            None => ["?"; 3].map(str::to_owned),
+        };
+        table.row([name_of(collection)].into_iter().chain(cells));
+    }
+    text.push('\n');
+    table.print(text, "no collections");
+}
+
+fn name_of(collection: &CollectionStatus) -> String {
+    match &*collection.database {
+        "" | DEFAULT_DATABASE => collection.name.clone(),
+        database => format!("{database}.{}", collection.name),
     }
 }
 

@@ -21,7 +21,7 @@ import {
   toolbar,
 } from "../lib/widgets.js";
 import { createCollection } from "./create.js";
-import { allFields, describe, flushedSize, isVector, liveRows, loadBadge, typeName } from "./fields.js";
+import { allFields, describe, isVector, liveRows, loadBadge, storedSize, typeName } from "./fields.js";
 import { createSample } from "./sample.js";
 
 /**
@@ -87,7 +87,7 @@ function collectionTable(listed) {
     ["Name", ({ target }) => h("a", { href: hrefOf("collection", target), class: "name" }, target.collectionName)],
     ["State", (item) => detail(item, loadBadge)],
     ["Rows", ({ target }) => later(liveRows(target)), "number"],
-    session.is_admin && ["Flushed", ({ target }) => later(flushedSize(target)), "number wide"],
+    session.is_admin && ["Stored", ({ target }) => later(storedSize(target)), "number wide"],
     ["Vectors", (item) => detail(item, (about) => allFields(about).filter(isVector).map(typeName).join(", ")), "wide"],
     ["Created", (item) => detail(item, (about) => muted(time(about.createdTime))), "wide"],
   ]);

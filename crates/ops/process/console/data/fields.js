@@ -104,23 +104,23 @@ const SIZES_MS = 10e3;
 /** @type {{asked: number, all: ReturnType<typeof readSizes>} | undefined} */
 let sizes;
 
-/** @returns {Promise<{database: string, name: string, bytes: number}[]>} */
+/** @returns {Promise<{database: string, name: string, stored?: StoredBytes}[]>} */
 async function readSizes() {
-  // The status of a cluster counts the rows of all collections, so it is avoided if one process knows all.
+  // The status of a cluster counts the rows of all collections, so it is avoided if this process has the sizes.
   const here = await http("status");
-  if (here.members.length <= 1) return here.collections;
-  return (await clusterStatus()).collections.map(({ database, name, replicas, nodes }) => {
-    const total = nodes.reduce((sum, part) => sum + part.bytes, 0);
-    return { database, name, bytes: total / Math.max(1, Math.min(replicas, nodes.length)) };
-  });
+  if (here.stored || here.members.length <= 1) return here.stored ?? [];
+  return (await clusterStatus()).collections;
 }
 
 /**
- * The size of one replica of the flushed rows, if they are loaded. Only administrators may ask.
+ * What the files of a collection take in the store, by purpose in a tooltip. Only administrators may ask.
  * @param {Target} target
  */
-export async function flushedSize({ dbName, collectionName }) {
+export async function storedSize({ dbName, collectionName }) {
   if (!sizes || Date.now() - sizes.asked > SIZES_MS) sizes = { asked: Date.now(), all: readSizes() };
-  const found = (await sizes.all).find((it) => it.database === dbName && it.name === collectionName);
-  return found?.bytes ? bytes(found.bytes) : muted("–");
+  const stored = (await sizes.all).find((it) => it.database === dbName && it.name === collectionName)?.stored;
+  if (!stored) return muted("–");
+  const { rows_bytes: rows, indexes_bytes: indexes, history_bytes: history } = stored;
+  const title = `Rows ${bytes(rows)}, indexes ${bytes(indexes)}, history without the archive ${bytes(history)}`;
+  return h("span", { title }, bytes(rows + indexes + history));
 }

@@ -6,7 +6,7 @@ import { number } from "../lib/format.js";
 import { later } from "../lib/loading.js";
 import { badge, card, code, muted, stats, table } from "../lib/widgets.js";
 import { aliasesCard } from "./aliases.js";
-import { allFields, flushedSize, typeName } from "./fields.js";
+import { allFields, storedSize, typeName } from "./fields.js";
 
 /** The numbers of the types of functions. */
 const BM25 = 1;
@@ -64,7 +64,7 @@ export function schemaTab(target, about) {
     ["Value", ({ value }) => value],
   ]);
   /** @type {[string, Child][]} */
-  const size = session.is_admin ? [["Flushed", later(flushedSize(target))]] : [];
+  const size = session.is_admin ? [["Stored", later(storedSize(target))]] : [];
   return [
     card("Fields", fields),
     stats([...size, ["Shards", number(about.shardsNum)], ["Consistency", about.consistencyLevel]]),

@@ -100,8 +100,9 @@ pub struct Needs {
     starts: HashMap<ShardId, Start>,
     /// The checkpoints of each base that was added.
     checkpoints: BTreeMap<Entry, BTreeMap<ChannelId, Lsn>>,
-    /// The objects that bases lead to, each with its size and the last such base.
-    pub(crate) sizes: Vec<(Fingerprint, u64, Timestamp)>,
+    /// The objects that bases lead to, each with its size, the last such base, and the collection
+    /// whose manifest names it.
+    pub(crate) sizes: Vec<(Fingerprint, u64, Timestamp, CollectionId)>,
 }
 
 impl Needs {
@@ -178,7 +179,7 @@ impl Needs {
         }
         self.pin(path);
         for object in manifest.objects() {
-            self.add_object(object, last_base);
+            self.add_object(object, last_base, manifest.shard.collection);
         }
         // If this manifest becomes unreadable, only these notes keep the ancestors' files from
         // being deleted.
@@ -234,19 +235,19 @@ impl Needs {
                     covers: None,
                 };
                 self.manifests.insert(object.path.clone(), manifest);
-                self.add_object(object, Some(entry.ts));
+                self.add_object(object, Some(entry.ts), shard.collection);
                 unread.push((*shard, object.clone()));
             }
         }
         unread
     }
 
-    fn add_object(&mut self, object: &ObjectInfo, last_base: Option<Timestamp>) {
+    fn add_object(&mut self, object: &ObjectInfo, last_base: Option<Timestamp>, id: CollectionId) {
         let fingerprint = Fingerprint::of(&object.path);
         // Many manifests name the same file, whose size must count once.
         if self.named.insert(fingerprint) {
             self.sizes
-                .extend(last_base.map(|ts| (fingerprint, object.size, ts)));
+                .extend(last_base.map(|ts| (fingerprint, object.size, ts, id)));
         }
     }
 

@@ -62,6 +62,22 @@ fn status_is_json_for_programs() {
 }
 
 #[test]
+fn bytes_that_are_unknown_are_not_shown_as_zero() {
+    let mut status = example_status();
+    let stored = json!({ "rows_bytes": 3 << 20, "indexes_bytes": 2048, "history_bytes": 0 });
+    status.collections[0].stored = serde_json::from_value(stored.clone()).unwrap();
+    let expected = "
+STORED     ROWS     INDEXES  HISTORY WITHOUT THE ARCHIVE
+books      3.0 MiB  2.0 KiB  0 B
+shop.cold  ?        ?        ?
+";
+    assert!(text(&status).contains(expected), "{}", text(&status));
+    let json = json!(status);
+    assert_eq!(json["collections"][0]["stored"], stored);
+    assert_eq!(json["collections"][1].get("stored"), None);
+}
+
+#[test]
 fn without_etcd_what_processes_say_is_shown() {
     let status = example_status_without_etcd();
     let text = text(&status);

@@ -11,7 +11,7 @@ use crate::{
     history::{Fingerprint, Needs},
     imported,
     manifests::LoadError,
-    space::Usage,
+    space::{CollectionBytes, Usage},
 };
 
 /// The sizes of the objects of a listing, mostly without their names.
@@ -60,6 +60,11 @@ impl Collector {
         }
         let sizes = &*self.sizes.get_or_insert_default();
         let mut usage = Usage::default();
+        // A collection that exists now and has no pointer afterwards has flushed nothing.
+        if let Some(catalog) = self.manifests.store().catalog() {
+            let empty = Some(CollectionBytes::default());
+            usage.by_collection = catalog.collections().map(|it| (it.id, empty)).collect();
+        }
         let mut live = HashSet::new();
         let pointers = self.manifests.pointers().await?;
         let mut reads = self.manifests.read_each(pointers);
@@ -67,12 +72,19 @@ impl Collector {
             match read {
                 Ok(manifest) => {
                     let (bytes, rows) = usage.collections.entry(shard.collection).or_default();
-                    *bytes += manifest.objects().map(|it| it.size).sum::<u64>();
+                    let all: u64 = manifest.objects().map(|it| it.size).sum();
+                    *bytes += all;
                     *rows += manifest
                         .segments
                         .iter()
                         .map(|it| it.live_rows())
                         .sum::<u64>();
+                    let indexes = manifest.segments.iter().flat_map(|it| &it.indexes);
+                    let indexes: u64 = indexes.map(|it| it.object.size).sum();
+                    usage.count_for(shard.collection, |bytes| {
+                        bytes.rows += all - indexes + newest.size;
+                        bytes.indexes += indexes;
+                    });
                     let objects = manifest.objects().chain([&newest]);
                     // Branches share files.
                     let own = objects.filter(|it| live.insert(Fingerprint::of(&it.path)));
@@ -82,6 +94,7 @@ impl Collector {
                 }
                 // Nothing of such a shard is collected.
                 Err(error) if error.code() == Code::Corrupt => {
+                    usage.by_collection.insert(shard.collection, None);
                     let objects = sizes.by_shard.get(&Some(shard)).into_iter().flatten();
                     let own = objects.filter(|(object, _)| live.insert(*object));
                     usage.live += own.map(|(_, size)| size).sum::<u64>();
@@ -93,24 +106,27 @@ impl Collector {
         let backups: HashSet<_> = backups.iter().map(Fingerprint::of).collect();
         let mut counted = live;
         let mut by_base: BTreeMap<Timestamp, u64> = BTreeMap::new();
-        for (object, size, last_base) in window.sizes.iter().filter(|it| counted.insert(it.0)) {
+        for (object, size, last_base, id) in window.sizes.iter().filter(|it| counted.insert(it.0)) {
             if backups.contains(object) {
                 usage.backups += size;
             } else {
                 usage.window += size;
+                usage.count_for(*id, |bytes| bytes.window += size);
                 *by_base.entry(*last_base).or_default() += size;
             }
         }
         let replayed = sizes.imported.iter().filter(|path| window.keeps(path));
         let replayed: HashSet<_> = replayed.map(Fingerprint::of).collect();
-        let listed = sizes.by_shard.values().flatten();
-        for (object, size) in listed.filter(|(object, _)| !counted.contains(object)) {
-            if backups.contains(object) {
-                usage.backups += size;
-            } else if replayed.contains(object) {
-                usage.window += size;
-            } else {
-                usage.garbage += size;
+        for (shard, listed) in &sizes.by_shard {
+            for (object, size) in listed.iter().filter(|it| !counted.contains(&it.0)) {
+                if backups.contains(object) {
+                    usage.backups += size;
+                } else if let Some(shard) = shard.filter(|_| replayed.contains(object)) {
+                    usage.window += size;
+                    usage.count_for(shard.collection, |bytes| bytes.window += size);
+                } else {
+                    usage.garbage += size;
+                }
             }
         }
         Ok((usage, by_base))

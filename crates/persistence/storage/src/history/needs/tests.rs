@@ -119,7 +119,10 @@ fn a_shared_file_counts_once_for_the_last_base_that_names_it() {
     let fingerprint = Fingerprint::of(&shared.path);
     let mut sizes = window(1, &[3, 2, 1]).sizes;
     sizes.retain(|it| it.0 == fingerprint);
-    assert_eq!(sizes, [(fingerprint, shared.size, Timestamp(3))]);
+    assert_eq!(
+        sizes,
+        [(fingerprint, shared.size, Timestamp(3), SHARD.collection)]
+    );
 }
 
 #[test]
