@@ -4,6 +4,9 @@ import contextlib
 import os
 from pathlib import Path
 
+from archive_files import decompressed
+from segment_files import compressed_content
+
 
 def files_in(folder: Path) -> list[Path]:
     """Unlike `rglob`, this passes over a folder that the server removes meanwhile."""
@@ -15,12 +18,17 @@ def files_matching(folder: Path, pattern: str) -> list[Path]:
     return [path for path in files_in(folder) if path.match(pattern)]
 
 
+def readable(content: bytes) -> bytes:
+    """What somebody without a key can read in a file, also after decompressing it."""
+    return decompressed(content) + compressed_content(content)
+
+
 def files_with(folder: Path, marker: bytes) -> list[Path]:
-    """The files that contain these bytes."""
+    """The files that contain these bytes, compressed or not."""
     found = []
     for path in files_in(folder):
         with contextlib.suppress(FileNotFoundError):
-            found += [path] * (marker in path.read_bytes())
+            found += [path] * (marker in readable(path.read_bytes()))
     return found
 
 
