@@ -54,7 +54,7 @@ TABLES = [
     Table("models", "api/models/src/options.rs", "Options", ["proxy", "coordinator"]),
     Table("import", "api/row-files/src/options.rs", "Options", ["proxy", "coordinator", "worker"]),
     Table("coordinator", "roles/coordinator/src/options.rs", "Options", ["coordinator"]),
-    Table("recovery", "past/restore/src/window.rs", "RecoveryOptions", ["proxy", "coordinator"]),
+    Table("recovery", "past/restore/src/window/options.rs", "RecoveryOptions", ["proxy", "coordinator"]),
     Table("second_bucket", "ops/stores/src/second_bucket.rs", "SecondBucketConfig", ["coordinator"]),
     Table("scrub", "past/restore/src/scrub/options.rs", "ScrubOptions", ["coordinator"]),
     Table("region", "cluster/sites/src/options.rs", "Options", MEMBERS),

@@ -428,8 +428,11 @@ impl Process<'_> {
             verdict::start_reporting(region.clone(), Arc::clone(&shared_config), shutdown);
             locations::start_watching(Arc::clone(&region.catalog), config, shutdown);
             service.start_budget(shutdown);
-            service.restore.start_scrub(scrub.clone(), shutdown);
-            service.restore.set_embedder(Arc::new(proxy.clone()));
+            service.restore.scrub.start(scrub.clone(), shutdown);
+            service
+                .restore
+                .backups
+                .set_embedder(Arc::new(proxy.clone()));
             drop(shutdown.spawn(service.run_with(executors.clone(), shutdown.clone())));
         }
         match cluster {
@@ -453,8 +456,8 @@ impl Process<'_> {
                         Box::pin(async move {
                             let service = opening.await?;
                             service.start_budget(&term);
-                            service.restore.start_scrub(scrub, &term);
-                            service.restore.set_embedder(embedder);
+                            service.restore.scrub.start(scrub, &term);
+                            service.restore.backups.set_embedder(embedder);
                             // The coordinator answers calls while it finishes what its predecessor
                             // left undone.
                             let running = Arc::clone(&service).run_with(executors, term.clone());

@@ -13,7 +13,7 @@ use holdfast_proto::{
     admin::{self as pb, job::Outcome, method, trim::What},
     backup::{self, logins_from_wire},
 };
-use holdfast_restore::{locations::SecondFolder, scrub::used_locations};
+use holdfast_restore::locations::{SecondFolder, used_locations};
 use holdfast_storage::second_bucket;
 use holdfast_types::{Code, Failure, Timestamp, backup::Logins};
 

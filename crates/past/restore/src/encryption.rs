@@ -4,13 +4,25 @@
 //! anywhere and needs no checkpoint. If a merge or an index build changes the segment meanwhile, the
 //! copy is dropped and the next pass looks again.
 
+use std::sync::Arc;
+
+use async_trait::async_trait;
 use holdfast_backup::{Progress, Reencryption};
 use holdfast_crypto::DataKey;
-use holdfast_jobs::Claim;
-use holdfast_storage::{DeleteLogEntry, Manifest, NextManifest, SegmentEntry, Uncommitted, paths};
-use holdfast_types::{Code, CollectionId, Epoch, Failure, SegmentId, ShardId};
+use holdfast_jobs::{Claim, Executor};
+use holdfast_meta::{Catalog, Job, Work};
+use holdfast_node_api::StreamNode;
+use holdfast_proto::backup::BackupJob;
+use holdfast_runtime::Clock;
+use holdfast_storage::{
+    DeleteLogEntry, Manifest, Manifests, NextManifest, SegmentEntry, Store, Uncommitted, paths,
+};
+use holdfast_types::{Code, CollectionId, Epoch, Failure, SegmentId, ShardId, Timestamp};
 
-use crate::{RestoreService, jobs::save_progress};
+use crate::{
+    Backups, Components, backups::save_progress, components::Shared, coordinator::Coordinator,
+    pinning::Pinning,
+};
 
 /// An entry of a manifest.
 enum Entry {
@@ -18,18 +30,38 @@ enum Entry {
     DeleteLog(DeleteLogEntry),
 }
 
-impl RestoreService {
-    pub(crate) async fn run_encryption(
-        &self,
-        database: &str,
-        claim: &Claim,
-    ) -> Result<(), Failure> {
+/// The executor of the jobs that encrypt databases.
+pub(crate) struct Encryption {
+    catalog: Arc<Catalog>,
+    manifests: Arc<Manifests>,
+    store: Arc<Store>,
+    streams: Arc<dyn StreamNode>,
+    clock: Arc<dyn Clock>,
+    coordinator: Coordinator,
+    pinning: Arc<Pinning>,
+    backups: Arc<Backups>,
+}
+
+impl Encryption {
+    pub(crate) fn new(parts: &Components, shared: &Shared, backups: &Arc<Backups>) -> Self {
+        Self {
+            catalog: Arc::clone(&parts.catalog),
+            manifests: Arc::clone(&parts.manifests),
+            store: Arc::clone(&parts.store),
+            streams: Arc::clone(&parts.streams),
+            clock: Arc::clone(&parts.clock),
+            coordinator: shared.coordinator.clone(),
+            pinning: Arc::clone(&shared.pinning),
+            backups: Arc::clone(backups),
+        }
+    }
+
+    async fn run_encryption(&self, database: &str, claim: &Claim) -> Result<(), Failure> {
         let progress = Progress::new(None);
         let encrypting = async {
             self.encrypt_database(database, &progress).await?;
             // A restore or a branch that is under way may have chosen the former key.
-            drop(claim.lock(&self.restore_lock).await);
-            drop(self.branch_lock.write().await);
+            self.backups.wait_for_restores(claim).await;
             self.encrypt_database(database, &progress).await
         };
         tokio::select! { done = Box::pin(encrypting) => done,
@@ -38,7 +70,7 @@ impl RestoreService {
     }
 
     async fn encrypt_database(&self, database: &str, progress: &Progress) -> Result<(), Failure> {
-        let catalog = &self.parts.catalog;
+        let catalog = &self.catalog;
         catalog.wait_for_keyrings().await?;
         let mut damage: Vec<(CollectionId, Failure)> = Vec::new();
         loop {
@@ -71,10 +103,11 @@ impl RestoreService {
     ) -> Result<(), Failure> {
         let newest = Some(self.newest_key(id).await?.id());
         // This also waits for a flush that has begun with the former key.
-        self.parts.streams.flush(id.into()).await?;
-        let snapshot = self.parts.catalog.snapshot();
+        self.streams.flush(id.into()).await?;
+        let snapshot = self.catalog.snapshot();
         for manifest in self
-            .coordinator()?
+            .coordinator
+            .get()?
             .manifests_of(snapshot.require_collection(id)?)
             .await?
         {
@@ -99,14 +132,14 @@ impl RestoreService {
     }
 
     async fn newest_key(&self, id: CollectionId) -> Result<DataKey, Failure> {
-        let snapshot = self.parts.catalog.snapshot();
+        let snapshot = self.catalog.snapshot();
         if !snapshot.maintains(snapshot.require_collection(id)?) {
             return Err(Failure::new(
                 Code::Unavailable,
                 "another site is the primary of the database",
             ));
         }
-        let key = self.parts.store.keys().write_key(id).await?;
+        let key = self.store.keys().write_key(id).await?;
         key.ok_or_else(|| Failure::invalid("the database is not encrypted"))
     }
 
@@ -116,13 +149,13 @@ impl RestoreService {
         old: Entry,
         progress: &Progress,
     ) -> Result<(), Failure> {
-        let store = &self.parts.store;
-        let manifests = &self.parts.manifests;
+        let store = &self.store;
+        let manifests = &self.manifests;
         let key = &self.newest_key(shard.collection).await?;
         let current = manifests.current(shard).await?.ok_or_else(changed)?;
         old.position(&current).ok_or_else(changed)?;
-        let _pin = self.pins.manifest(&current);
-        let id = self.parts.catalog.allocate_ids(1).await?;
+        let _pin = self.pinning.pins.manifest(&current);
+        let id = self.catalog.allocate_ids(1).await?;
         let attempt = Uncommitted::new(store);
         let new = match &old {
             Entry::Segment(segment) => {
@@ -155,7 +188,7 @@ impl RestoreService {
         };
         let commit = manifests.update(shard, |current| {
             let current = current.ok_or_else(changed)?;
-            let mut next = current.next(self.wall_clock());
+            let mut next = current.next(Timestamp::from_unix_ms(self.clock.unix_ms()));
             new.put_at(old.position(current).ok_or_else(changed)?, &mut next);
             Ok(Some(next))
         });
@@ -163,6 +196,28 @@ impl RestoreService {
             .commit(manifests, shard, Box::pin(commit))
             .await
             .map(drop)
+    }
+}
+
+#[async_trait]
+impl Executor for Encryption {
+    fn executes(&self, work: &Work) -> bool {
+        matches!(work, Work::Encryption(_))
+    }
+
+    async fn execute(&self, claim: &Claim) -> Result<Option<BackupJob>, Failure> {
+        let Work::Encryption(database) = &claim.job().work else {
+            return Err(Failure::internal("this job is not about encryption"));
+        };
+        claim
+            .retry(|_| self.run_encryption(database, claim))
+            .await?;
+        Ok(None)
+    }
+
+    async fn give_up(&self, job: &Job, failure: &Failure) -> String {
+        tracing::warn!(job = job.id, error = %failure.message, "a job has failed");
+        failure.message.clone()
     }
 }
 

@@ -5,19 +5,39 @@
 //! can begin anew in one. A bucket needs no such care, because its URL leads to no other place.
 
 mod own_disk;
+mod remembered;
 mod second_bucket;
 
 use std::{path::Path, sync::Arc};
 
 use futures::StreamExt;
-use holdfast_backup::{Location, OpenLocation};
+use holdfast_backup::{Location, OpenLocation, OwnBackups};
 use holdfast_meta::MetaStore;
 use holdfast_types::{Code, Failure, shell::operand};
 
 pub(crate) use self::own_disk::is_on_own_disk;
 pub use self::own_disk::own_disk_note;
+pub use self::remembered::used_locations;
+pub(crate) use self::remembered::{LOCATIONS_MAX, remember_location, remembered_locations};
 pub use self::second_bucket::SecondFolder;
-use crate::scrub::remembered_locations;
+
+/// The location that means the server's own store.
+pub(crate) const OWN_STORE: &str = "";
+
+/// Opens an existing backup location.
+pub(crate) async fn open_existing(
+    locations: &Arc<dyn OpenLocation>,
+    own_backups: &OwnBackups,
+    location: &str,
+) -> Result<Location, Failure> {
+    if location == OWN_STORE {
+        return own_backups.place().await;
+    }
+    let locations = Arc::clone(locations);
+    let place = location.to_owned();
+    let objects = may_block(move || locations.existing(&place)).await?;
+    Location::open(objects, location).await
+}
 
 /// Opens a location for new backups. Creates it, unless it is a folder that has had backups.
 ///

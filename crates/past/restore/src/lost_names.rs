@@ -1,27 +1,44 @@
 //! Tells the owners of channels that a collection has lost a name, before the change is acknowledged.
 //! They then refuse the writes of a proxy that still takes the name for that collection.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::future::try_join_all;
+use holdfast_meta::{Catalog, Channels};
+use holdfast_node_api::StreamNode;
 use holdfast_types::{ChannelId, Code, CollectionId, Failure, Timestamp};
 
-use crate::RestoreService;
+use crate::Components;
 
 /// The pause of a job after an owner has not answered.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-impl RestoreService {
+/// Tells the owners of channels about names that have moved.
+pub struct LostNames {
+    catalog: Arc<Catalog>,
+    channels: Channels,
+    streams: Arc<dyn StreamNode>,
+}
+
+impl LostNames {
+    pub(crate) fn new(parts: &Components) -> Self {
+        Self {
+            catalog: Arc::clone(&parts.catalog),
+            channels: parts.channels.clone(),
+            streams: Arc::clone(&parts.streams),
+        }
+    }
+
     /// Returns when the owners of a collection's channels have the catalog of this process. Without a
     /// collection, the owners of all channels must have it. This may wait for a take-over.
     ///
     /// # Errors
     /// `OutcomeUnknown` if an owner does not answer.
-    pub async fn announce_lost_name(&self, id: Option<CollectionId>) -> Result<(), Failure> {
-        let snapshot = self.parts.catalog.snapshot();
+    pub async fn announce(&self, id: Option<CollectionId>) -> Result<(), Failure> {
+        let snapshot = self.catalog.snapshot();
         let channels = match id.and_then(|id| snapshot.collection_in_any_state(id)) {
             Some(meta) => meta.shards.clone(),
-            None => self.parts.channels.now(),
+            None => self.channels.now(),
         };
         let channels: BTreeSet<ChannelId> = channels
             .into_iter()
@@ -30,7 +47,7 @@ impl RestoreService {
         // Any call waits for the caller's catalog. This one also proves that the node is still the owner.
         let calls: Vec<_> = channels
             .into_iter()
-            .map(|it| self.parts.streams.point_of_channel(it, Timestamp::ZERO))
+            .map(|it| self.streams.point_of_channel(it, Timestamp::ZERO))
             .collect();
         try_join_all(calls).await.map(drop).map_err(|failure| {
             Failure::new(
@@ -42,9 +59,9 @@ impl RestoreService {
         })
     }
 
-    /// Like [`Self::announce_lost_name`] for a job, which waits for as long as it takes.
-    pub(crate) async fn wait_until_name_is_lost(&self, id: CollectionId) {
-        while let Err(error) = self.announce_lost_name(Some(id)).await {
+    /// Like [`Self::announce`] for a job, which waits for as long as it takes.
+    pub(crate) async fn wait_until_announced(&self, id: CollectionId) {
+        while let Err(error) = self.announce(Some(id)).await {
             tracing::warn!(collection = %id, %error, "a restore waits for the owners of the collection that it replaces");
             tokio::time::sleep(RETRY_PAUSE).await;
         }

@@ -17,15 +17,14 @@
 //! | `archive`     | verifies and repairs the archive                          |
 //! | `definitions` | the same for the history, the mirror and own backups      |
 //! | `markers`     | the objects by which a process knows its store            |
-//! | `copies`      | the state of backups, second bucket and scrub, in a report |
 //! | `known`       | the known damage, for the plan of a failover              |
 //! | `key_usage`   | how many files need each data key                         |
+//! | `on_demand`   | the repairs that exports and garbage collection ask for   |
 //! | `shared`      | verifies the files that a backup or a branch will rely on |
 
 mod archive;
 mod background;
 mod checkpoint;
-mod copies;
 mod definitions;
 mod findings;
 mod key_usage;
@@ -33,6 +32,7 @@ mod known;
 mod markers;
 mod needed;
 mod objects;
+mod on_demand;
 mod options;
 mod pass;
 mod shared;
@@ -41,25 +41,35 @@ mod sources;
 use std::{
     collections::HashMap,
     ops::RangeInclusive,
-    sync::{Arc, atomic::AtomicU64},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
 use async_trait::async_trait;
+use holdfast_backup::{Location, OpenLocation, OwnBackups};
+use holdfast_meta::{Catalog, Channels};
+use holdfast_node_api::{QueryNode, StreamNode};
+use holdfast_runtime::Clock;
 use holdfast_storage::{
-    ObjectInfo, ObjectPath, Store,
+    Manifests, ObjectInfo, ObjectPath, Store,
     archive::ArchivedRecord,
     history::{Entry, StoredKey},
     second_bucket,
     transfer::Throttle,
 };
-use holdfast_types::{ChannelId, Failure, Lsn};
+use holdfast_types::{ChannelId, Code, Failure, Lsn};
 use parking_lot::Mutex;
 
-pub use self::{
-    findings::Findings, markers::Markers, options::ScrubOptions, sources::used_locations,
+use crate::{
+    Components, RecoveryOptions, Space, Window, components::Shared, coordinator::Coordinator,
+    locations,
 };
-pub(crate) use self::{objects::is_index, pass::Pass, sources::remembered_locations};
+
+pub use self::{findings::Findings, markers::Markers, options::ScrubOptions};
+pub(crate) use self::{objects::is_index, pass::Pass};
 
 /// Fetches copies for repairs from the logs and from other sites. An unreadable copy counts as
 /// absent.
@@ -103,12 +113,25 @@ pub struct ScrubComponents {
     pub findings: Findings,
 }
 
-/// The state that all scrub passes share.
-#[derive(Default)]
-pub(crate) struct Scrubber {
-    /// The scrub's components. Cleared when the coordinator's term ends, because they refer back to
-    /// the coordinator.
-    parts: Mutex<Option<Arc<ScrubComponents>>>,
+/// Finds damaged and missing objects, and repairs them. It has the state that all passes share.
+pub struct Scrub {
+    recovery: RecoveryOptions,
+    catalog: Arc<Catalog>,
+    manifests: Arc<Manifests>,
+    store: Arc<Store>,
+    streams: Arc<dyn StreamNode>,
+    queries: Arc<dyn QueryNode>,
+    clock: Arc<dyn Clock>,
+    channels: Channels,
+    locations: Arc<dyn OpenLocation>,
+    coordinator: Coordinator,
+    own_backups: Arc<OwnBackups>,
+    window: Arc<Window>,
+    space: Arc<Space>,
+
+    /// What [`Self::start`] was given. It is cleared when the coordinator's term ends, because it
+    /// refers back to the coordinator.
+    started: Mutex<Option<Arc<ScrubComponents>>>,
     /// The objects that this process has verified, each with the time at which it had been written.
     verified: Mutex<HashMap<ObjectPath, u64>>,
     /// When the last full pass began; zero if damage is known.
@@ -121,10 +144,60 @@ pub(crate) struct Scrubber {
     listing: tokio::sync::Mutex<()>,
 }
 
+impl Scrub {
+    pub(crate) fn new(
+        parts: &Components,
+        shared: &Shared,
+        window: &Arc<Window>,
+        space: &Arc<Space>,
+    ) -> Self {
+        Self {
+            recovery: parts.recovery.clone(),
+            catalog: Arc::clone(&parts.catalog),
+            manifests: Arc::clone(&parts.manifests),
+            store: Arc::clone(&parts.store),
+            streams: Arc::clone(&parts.streams),
+            queries: Arc::clone(&parts.queries),
+            clock: Arc::clone(&parts.clock),
+            channels: parts.channels.clone(),
+            locations: Arc::clone(&parts.locations),
+            coordinator: shared.coordinator.clone(),
+            own_backups: Arc::clone(&shared.own_backups),
+            window: Arc::clone(window),
+            space: Arc::clone(space),
+            started: Mutex::default(),
+            verified: Mutex::default(),
+            clean_ms: AtomicU64::default(),
+            full_ms: AtomicU64::default(),
+            listed: Mutex::default(),
+            listing: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// Returns the scrub's components, and when the last full pass began that could check everything.
+    ///
+    /// # Errors
+    /// `Unavailable` before that time was read, and after the coordinator's term.
+    pub(crate) fn last_full_pass(&self) -> Result<(Arc<ScrubComponents>, u64), Failure> {
+        let full_ms = self.full_ms.load(Relaxed);
+        match self.started.lock().clone() {
+            Some(parts) if full_ms > 0 => Ok((parts, full_ms)),
+            _ => Err(Failure::new(
+                Code::Unavailable,
+                "the coordinator is starting or stopping",
+            )),
+        }
+    }
+
+    async fn open_location(&self, location: &str) -> Result<Location, Failure> {
+        locations::open_existing(&self.locations, &self.own_backups, location).await
+    }
+}
+
 /// Maps the error for a damaged or missing object to `None`. Another part of the pass reports it.
 fn unless_damaged<T>(read: Result<T, impl Into<Failure>>) -> Result<Option<T>, Failure> {
     match read.map_err(Into::<Failure>::into) {
-        Err(failure) if failure.code == holdfast_types::Code::Corrupt => Ok(None),
+        Err(failure) if failure.code == Code::Corrupt => Ok(None),
         read => read.map(Some),
     }
 }

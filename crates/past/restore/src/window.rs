@@ -5,8 +5,11 @@
 //!
 //! | module      | what it knows                                                   |
 //! |-------------|-----------------------------------------------------------------|
+//! | `options`   | the settings, and the windows that they allow                   |
 //! | `recording` | when bases and changes are written, and their timestamps        |
 //! | `retention` | what garbage collection has to keep, and what it may forget     |
+//! | `trimmed`   | the moments that were given up early                            |
+//! | `pending`   | the changes whose outcome is not known yet                      |
 //! | `moments`   | the changes of a collection, and which moments are refused      |
 //! | `times`     | which times name no single position of the log                  |
 //! | `names`     | the catalog at a moment, and what a name means then             |
@@ -32,7 +35,9 @@ mod late_writes;
 mod lineage;
 mod moments;
 mod names;
+mod options;
 mod partitions;
+mod pending;
 mod recording;
 mod records;
 mod replay;
@@ -40,6 +45,7 @@ mod restorable;
 mod retention;
 mod states;
 mod times;
+mod trimmed;
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -47,106 +53,60 @@ use std::{
     time::Duration,
 };
 
-use holdfast_meta::CollectionMeta;
-pub(crate) use holdfast_meta::property::WINDOW;
-use holdfast_meta::property::parse_window;
+use holdfast_index::GraphBuilder;
+use holdfast_meta::{Catalog, Channels, CollectionMeta};
+use holdfast_node_api::StreamNode;
+use holdfast_runtime::{Clock, Hlc, MemoryBudget};
 use holdfast_storage::{
-    Manifests,
+    Store,
     history::{Entry, History},
 };
-use holdfast_types::{CollectionId, Failure, Timestamp};
+use holdfast_types::{CollectionId, Timestamp};
+use holdfast_wal::Wal;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 
-pub(crate) use self::lineage::are_related;
+use self::{moments::Past, recording::Written, times::Watch};
+use crate::{Components, Options, components::Shared, exports::Exports, pinning::Pinning};
+
+pub(crate) use holdfast_meta::property::WINDOW;
+
 pub(crate) use self::states::{concerns_one, left_out_because};
 pub(crate) use self::{
     deletes::DeletedKeys,
     dropped::last_write,
     retention::{Retained, Retention},
 };
-use self::{moments::Past, recording::Written, times::Watch};
-use crate::RestoreService;
+pub(crate) use self::{lineage::are_related, options::NO_WINDOW};
+pub use self::{
+    options::RecoveryOptions,
+    trimmed::{DEAD_ROWS_MARGIN, Trimmed},
+};
 
-/// The window of the collections of a test restore, which no minimum applies to. No client can set it.
-pub(crate) const NO_WINDOW: &str = "none";
 /// Number of history objects that are read concurrently.
 const READS: usize = 16;
 
-/// Settings of recovery.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct RecoveryOptions {
-    /// How far back any moment can be restored, and so how long deleted rows and dropped
-    /// collections stay in the object store. With `"0s"`, nothing is kept. The property
-    /// `recovery.window` of a collection takes precedence. The same in all coordinators and
-    /// proxies.
-    #[serde(with = "humantime_serde")]
-    pub window: Duration,
-    /// Limit for the bytes of history: the archive, and the files that only the window needs. Above
-    /// it, the oldest history is given up. With 0, there is no limit.
-    pub history_bytes_max: u64,
-    /// History younger than this is not given up for that limit, nor for a local disk that fills
-    /// up: writes are refused instead. No collection can have a shorter window of its own. It does
-    /// not lengthen `recovery.window`.
-    #[serde(with = "humantime_serde")]
-    pub window_min: Duration,
-    /// No collection can have a longer window, for which the writes of all others would stay in the
-    /// archive too. With `"0s"`, there is no limit.
-    #[serde(with = "humantime_serde")]
-    pub window_max: Duration,
-}
-
-impl Default for RecoveryOptions {
-    fn default() -> Self {
-        Self {
-            window: Duration::from_secs(24 * 3_600),
-            history_bytes_max: 0,
-            window_min: Duration::ZERO,
-            window_max: Duration::ZERO,
-        }
-    }
-}
-
-impl RecoveryOptions {
-    /// Checks what the types can't express.
-    ///
-    /// # Errors
-    /// The key and what is wrong with its value.
-    pub fn validate(&self) -> Result<(), String> {
-        if self.window_max.is_zero() || self.window_max >= self.window {
-            Ok(())
-        } else {
-            Err("window_max: it is shorter than window".to_owned())
-        }
-    }
-
-    /// How far users without the role `admin` may shorten the window of a collection.
-    #[must_use]
-    pub fn window_min_of_tenants(&self) -> Duration {
-        if self.window_min.is_zero() {
-            self.window
-        } else {
-            self.clamp(Duration::ZERO)
-        }
-    }
-
-    /// The nearest window that a collection can have.
-    fn clamp(&self, window: Duration) -> Duration {
-        let window = window.max(self.window_min.min(self.window));
-        if self.window_max.is_zero() {
-            window
-        } else {
-            window.min(self.window_max)
-        }
-    }
-}
-
-/// The history, and what this coordinator knows about it.
-pub(crate) struct Window {
+/// Writes the history, and reads collections as they were at a moment of it.
+pub struct Window {
+    recovery: RecoveryOptions,
+    /// How long merges keep dead rows, and so how far back a collection can show its own past.
+    dead_rows_retention: Duration,
+    catalog: Arc<Catalog>,
+    store: Arc<Store>,
+    wal: Arc<dyn Wal>,
+    streams: Arc<dyn StreamNode>,
+    budget: Arc<MemoryBudget>,
+    graph_builder: GraphBuilder,
+    hlc: Arc<Hlc>,
+    clock: Arc<dyn Clock>,
+    channels: Channels,
+    pinning: Arc<Pinning>,
+    exports: Arc<Exports>,
     pub(crate) history: History,
+
     /// Held while a base is read and gets its timestamp, and while a change is recorded.
     written: tokio::sync::Mutex<Written>,
+    /// See [`Self::pending_changes`].
+    changing: Mutex<Vec<(CollectionId, Timestamp)>>,
     /// The dropped collections in the history.
     dropped: Mutex<HashMap<CollectionId, Retained>>,
     /// The last listing for a change stream, whose readers ask often.
@@ -155,53 +115,46 @@ pub(crate) struct Window {
     /// base lacks them.
     completed: tokio::sync::Mutex<BTreeSet<Entry>>,
     watch: Mutex<Watch>,
+    trimmed: Mutex<Trimmed>,
+    was_trimmed: tokio::sync::Notify,
 }
 
 impl Window {
-    pub(crate) fn new(manifests: Arc<Manifests>) -> Self {
+    pub(crate) fn new(options: &Options, parts: &Components, shared: &Shared) -> Self {
         Self {
-            history: History::new(manifests),
+            recovery: parts.recovery.clone(),
+            dead_rows_retention: options.dead_rows_retention,
+            catalog: Arc::clone(&parts.catalog),
+            store: Arc::clone(&parts.store),
+            wal: Arc::clone(&parts.wal),
+            streams: Arc::clone(&parts.streams),
+            budget: Arc::clone(&parts.budget),
+            graph_builder: parts.graph_builder,
+            hlc: Arc::clone(&parts.hlc),
+            clock: Arc::clone(&parts.clock),
+            channels: parts.channels.clone(),
+            pinning: Arc::clone(&shared.pinning),
+            exports: Arc::clone(&shared.exports),
+            history: History::new(Arc::clone(&parts.manifests)),
             written: tokio::sync::Mutex::default(),
+            changing: Mutex::default(),
             dropped: Mutex::default(),
             listed: Mutex::default(),
             completed: tokio::sync::Mutex::default(),
             watch: Mutex::default(),
+            trimmed: Mutex::default(),
+            was_trimmed: tokio::sync::Notify::new(),
         }
     }
-}
 
-impl RestoreService {
-    /// The window of a collection. An invalid stored value counts as unset.
+    /// The window of a collection.
     pub(crate) fn window_of(&self, meta: &CollectionMeta) -> Duration {
         let own = meta.properties.get(WINDOW);
-        if own.is_some_and(|value| value == NO_WINDOW) {
-            return Duration::ZERO;
-        }
-        let own = own.and_then(|value| parse_window(value).ok());
-        let options = &self.parts.recovery;
-        own.map_or(options.window, |own| options.clamp(own))
-    }
-
-    /// Checks a new value of [`WINDOW`].
-    ///
-    /// # Errors
-    /// `InvalidArgument` if the settings do not allow it.
-    pub fn check_window(&self, value: &str) -> Result<(), Failure> {
-        let asked = parse_window(value)?;
-        let allowed = self.parts.recovery.clamp(asked);
-        let (bound, setting) = match asked.cmp(&allowed) {
-            std::cmp::Ordering::Equal => return Ok(()),
-            std::cmp::Ordering::Less => ("least", "window_min"),
-            std::cmp::Ordering::Greater => ("most", "window_max"),
-        };
-        let allowed = humantime_serde::re::humantime::format_duration(allowed);
-        Err(Failure::invalid(format!(
-            "invalid {WINDOW} value: {value}, expected: at {bound} {allowed}, by the server's setting recovery.{setting}"
-        )))
+        self.recovery.window_for(own.map(String::as_str))
     }
 
     /// Where a window of this length begins now.
     pub fn start_of_window(&self, window: Duration) -> Timestamp {
-        Timestamp::from_unix_ms(self.parts.clock.unix_ms_ago(window))
+        Timestamp::from_unix_ms(self.clock.unix_ms_ago(window))
     }
 }

@@ -89,7 +89,7 @@ impl CoordinatorService {
         }
         properties::check_collection(key, value)?;
         if key == WINDOW {
-            self.restore.check_window(value)?;
+            self.parts.recovery.check_window(value)?;
         }
         Ok(())
     }
@@ -314,7 +314,8 @@ impl CoordinatorService {
             .await?;
         // If the name has not moved now, an earlier call or attempt may have taken it from any collection.
         self.restore
-            .announce_lost_name(before.filter(|_| holder() != before))
+            .lost_names
+            .announce(before.filter(|_| holder() != before))
             .await
     }
 
@@ -413,20 +414,20 @@ impl CoordinatorService {
         let Some(done) = done else {
             // An earlier attempt has moved the names, of collections whose ids this one does not know.
             let moved = self.collect_snapshots(to).await;
-            return self.restore.announce_lost_name(None).await.and(moved);
+            return self.restore.lost_names.announce(None).await.and(moved);
         };
         let previous = done.previous;
         tracing::info!(collection = %done.id, previous = %previous.id, name = to.collection, "collection replaced");
-        let moved = self.restore.collect_snapshots(done.id).await;
+        let moved = self.restore.snapshots.collect_snapshots(done.id).await;
         let announced = match kept {
             Some(_) => {
-                let announced = self.restore.announce_lost_name(Some(previous.id)).await;
+                let announced = self.restore.lost_names.announce(Some(previous.id)).await;
                 announced.and(self.release_kept(previous.id).await)
             }
             None => self.continue_drop(true, Some(previous)).await,
         };
         // The new collection has lost a name too: the one under which it was filled.
-        let renamed = self.restore.announce_lost_name(Some(done.id)).await;
+        let renamed = self.restore.lost_names.announce(Some(done.id)).await;
         announced.and(renamed).and(moved)
     }
 
@@ -442,7 +443,10 @@ impl CoordinatorService {
 
     /// Completes the replacement that has given a collection its name, in case it was interrupted.
     async fn collect_snapshots(&self, name: &CollectionName) -> Result<(), Failure> {
-        self.restore.collect_snapshots(self.resolve(name)?.id).await
+        self.restore
+            .snapshots
+            .collect_snapshots(self.resolve(name)?.id)
+            .await
     }
 
     /// Announces the lost name of a collection whose drop has `begun`, and removes its data. Unless
@@ -454,14 +458,14 @@ impl CoordinatorService {
     ) -> Result<(), Failure> {
         if !has_run {
             // An earlier attempt has dropped the collection, whose id this one does not know.
-            return self.restore.announce_lost_name(None).await;
+            return self.restore.lost_names.announce(None).await;
         }
         let Some(meta) = begun else {
             return Ok(());
         };
         tracing::info!(collection = %meta.id, name = meta.name, "collection dropped");
         // The name may be used again as soon as the drop is acknowledged.
-        let announced = self.restore.announce_lost_name(Some(meta.id)).await;
+        let announced = self.restore.lost_names.announce(Some(meta.id)).await;
         if let Err(failure) = self.clean_up(&meta).await {
             // Clients do not see the collection any more. The clean-up is retried until it succeeds.
             tracing::warn!(

@@ -82,7 +82,7 @@ impl CoordinatorService {
         let notes = self.parts.catalog.protected().await?;
         let now_ms = self.wall_clock().unix_ms();
         let (mut dead_rows, abandoned) = evaluate(&self.options, &*self.parts.clock, notes);
-        dead_rows.trimmed = self.restore.trimmed();
+        dead_rows.trimmed = self.restore.window.trimmed();
         let kept = Duration::from_millis(now_ms.saturating_sub(dead_rows.kept_from().unix_ms()));
         metrics::dead_rows_kept(kept.as_secs_f64());
         for note in &abandoned {

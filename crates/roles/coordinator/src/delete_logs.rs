@@ -52,7 +52,7 @@ impl CoordinatorService {
             .and_then(|meta| meta.erase_after());
         let age = own.map_or(usual, |own| own.min(usual)) / LOG_AGE_DIVISOR;
         let erased = self.compactions.lock().erased_until(collection);
-        self.restore.start_of_window(age).max(erased)
+        self.restore.window.start_of_window(age).max(erased)
     }
 
     /// Folds the delete logs of a manifest, if they need it. Rows that were deleted up to `droppable`

@@ -50,7 +50,7 @@ impl CoordinatorService {
         busy: &HashSet<SegmentId>,
     ) -> Vec<CompactionJob> {
         let deadlines = self.deadlines(meta);
-        let ago = |age| self.restore.start_of_window(age);
+        let ago = |age| self.restore.window.start_of_window(age);
         // A new branch has old segments, and should share them for a while.
         if meta.created > ago(deadlines.usual) {
             return Vec::new();

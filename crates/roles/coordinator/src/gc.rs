@@ -10,9 +10,9 @@ use crate::CoordinatorService;
 impl CoordinatorService {
     /// Measures the store and keeps the history within its budget, until `shutdown`.
     pub fn start_budget(&self, shutdown: &Shutdown) {
-        let restore = Arc::clone(&self.restore);
+        let space = Arc::clone(&self.restore.space);
         let period = self.options.gc_interval;
-        let keeping = async move { restore.keep_budget(period).await };
+        let keeping = async move { space.keep_budget(period).await };
         drop(shutdown.spawn(shutdown.token().run_until_cancelled_owned(keeping)));
     }
 

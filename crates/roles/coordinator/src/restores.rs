@@ -14,21 +14,20 @@ use holdfast_node_api::coordinator::{
 };
 use holdfast_node_api::stream_node::count_shards;
 use holdfast_proto::backup::{BackupJob, BackupTask};
-use holdfast_restore::{Collections, RestoreService};
+use holdfast_restore::Collections;
 use holdfast_runtime::Hlc;
 use holdfast_storage::Manifest;
 use holdfast_types::{ChannelId, CollectionId, Failure};
 
 use crate::{Components, CoordinatorService, Options};
 
-/// Creates the restore service that runs beside `coordinator`.
-pub(crate) fn service(
+/// Creates the services that run beside `coordinator`.
+pub(crate) fn services(
     options: &Options,
     parts: &Components,
     hlc: &Arc<Hlc>,
-
     coordinator: Weak<CoordinatorService>,
-) -> Arc<RestoreService> {
+) -> holdfast_restore::Services {
     let options = holdfast_restore::Options {
         dead_rows_retention: options.dead_rows_retention,
         gc_grace: options.gc_grace,
@@ -44,6 +43,7 @@ pub(crate) fn service(
         queries: Arc::clone(&parts.queries),
         budget: Arc::clone(&parts.budget),
         graph_builder: parts.graph_builder,
+        hlc: Arc::clone(hlc),
         clock: Arc::clone(&parts.clock),
         channels: parts.channels.clone(),
         locations: Arc::clone(&parts.locations),
@@ -51,27 +51,27 @@ pub(crate) fn service(
         release: parts.release.clone(),
         recovery: parts.recovery.clone(),
     };
-    RestoreService::new(options, parts, Arc::clone(hlc), coordinator)
+    holdfast_restore::Services::new(&options, &parts, coordinator)
 }
 
 impl CoordinatorService {
     pub(crate) async fn key_usage(&self) -> Result<KeyUsageReport, Failure> {
-        Box::pin(self.restore.key_usage()).await
+        Box::pin(self.restore.scrub.key_usage()).await
     }
 
     pub(crate) async fn inspect_copies(
         &self,
         request: &InspectCopiesRequest,
     ) -> Result<CopiesReport, Failure> {
-        Box::pin(self.restore.inspect_copies(request)).await
+        Box::pin(self.restore.backups.inspect_copies(request)).await
     }
 
     pub(crate) async fn sources_of_task(&self, task: BackupTask) -> Result<Vec<String>, Failure> {
-        self.restore.sources_of(&task).await
+        self.restore.backups.sources_of(&task).await
     }
 
     pub(crate) async fn start_backup_task(&self, task: BackupTask) -> Result<BackupJob, Failure> {
-        self.restore.start_backup_task(task).await
+        self.restore.backups.start_backup_task(task).await
     }
 
     pub(crate) async fn backup_job_state(
@@ -79,7 +79,7 @@ impl CoordinatorService {
         id: u64,
         cancel: bool,
     ) -> Result<BackupJob, Failure> {
-        self.restore.backup_job_state(id, cancel).await
+        self.restore.backups.backup_job_state(id, cancel).await
     }
 
     pub(crate) async fn trim_history(
@@ -88,6 +88,7 @@ impl CoordinatorService {
     ) -> Result<TrimmedHistory, Failure> {
         Box::pin(
             self.restore
+                .space
                 .trim_history(Duration::from_millis(request.keep_ms)),
         )
         .await
@@ -97,22 +98,22 @@ impl CoordinatorService {
         &self,
         request: &PurgeHistoryRequest,
     ) -> Result<TrimmedHistory, Failure> {
-        Box::pin(self.restore.purge_history(request)).await
+        Box::pin(self.restore.space.purge_history(request)).await
     }
 
     pub(crate) async fn scrub(&self, request: &ScrubRequest) -> Result<ScrubReport, Failure> {
-        Box::pin(self.restore.scrub(request)).await
+        Box::pin(self.restore.scrub.run(request)).await
     }
 
     pub(crate) async fn open_moment(&self, request: &OpenMomentRequest) -> Result<i64, Failure> {
-        self.restore.open_moment(request).await
+        self.restore.backups.open_moment(request).await
     }
 
     pub(crate) async fn definitions(
         &self,
         request: &DefinitionsRequest,
     ) -> Result<DefinitionsReply, Failure> {
-        self.restore.definitions(request).await
+        self.restore.window.definitions(request).await
     }
 }
 

@@ -12,7 +12,7 @@ use holdfast_index::GraphBuilder;
 use holdfast_jobs::Executor;
 use holdfast_meta::{Catalog, Channels, CollectionMeta};
 use holdfast_node_api::{QueryNode, StreamNode, Worker, coordinator::CollectionName};
-use holdfast_restore::{RecoveryOptions, RestoreService};
+use holdfast_restore::RecoveryOptions;
 use holdfast_runtime::{Clock, Hlc, MemoryBudget, Shutdown};
 use holdfast_storage::{Manifest, Manifests, Store};
 use holdfast_types::{Code, CollectionId, Failure, IndexId, SegmentId, ShardId, Timestamp};
@@ -94,7 +94,7 @@ pub struct CoordinatorService {
     /// For collections that lose rows quickly, the timestamp of the last delete that was folded.
     pub(crate) churn: Mutex<HashMap<CollectionId, Timestamp>>,
     /// Backups, restores and the recovery window.
-    pub restore: Arc<RestoreService>,
+    pub restore: holdfast_restore::Services,
 }
 
 impl CoordinatorService {
@@ -119,7 +119,7 @@ impl CoordinatorService {
         let min = options.retry_min;
         let max = options.retry_max;
         let service = Arc::new_cyclic(|this| Self {
-            restore: restores::service(&options, &parts, &hlc, this.clone()),
+            restore: restores::services(&options, &parts, &hlc, this.clone()),
             hlc,
             load_lock: tokio::sync::Mutex::default(),
             cleanup_lock: tokio::sync::Mutex::default(),
@@ -158,7 +158,7 @@ impl CoordinatorService {
         shutdown: Shutdown,
     ) {
         executors.push(Arc::clone(&self) as Arc<dyn Executor>);
-        executors.push(Arc::clone(&self.restore) as Arc<dyn Executor>);
+        executors.extend(self.restore.executors());
         let stop = shutdown.token();
         tokio::join!(
             self.build_indexes(&shutdown),

@@ -31,7 +31,7 @@ impl CoordinatorService {
             let term = shutdown.child();
             let schedules = async {
                 if groups[0] == DEFAULT_GROUP {
-                    self.restore.run_schedules(&term).await;
+                    self.restore.backups.run_schedules(&term).await;
                 }
             };
             let ending = async {
@@ -45,7 +45,7 @@ impl CoordinatorService {
             tokio::join!(
                 ending,
                 term.token()
-                    .run_until_cancelled_owned(self.restore.remove_remains()),
+                    .run_until_cancelled_owned(self.restore.backups.remove_remains()),
                 schedules,
                 holdfast_jobs::run(catalog, clock, executors.to_vec(), &term),
             );
@@ -79,7 +79,7 @@ impl CoordinatorService {
                 continue;
             }
             // Collections that the last primary has restored have no base of their own here.
-            if let Err(error) = self.restore.write_base().await {
+            if let Err(error) = self.restore.window.write_base().await {
                 tracing::warn!(%error, "a base of the recovery window could not be written; it is tried again");
             }
         }

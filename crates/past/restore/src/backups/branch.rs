@@ -15,15 +15,16 @@ use holdfast_storage::ObjectPath;
 use holdfast_types::{ChannelId, Code, Failure, Lsn, Timestamp};
 
 use super::{
-    restore::{Naming, settle_ttl},
+    Backups,
+    publish::{Naming, settle_ttl},
     resume::note_branch,
 };
-use crate::{RestoreService, scrub::is_index};
+use crate::scrub::is_index;
 
 /// Number of concurrent object lookups.
 const LOOKS: usize = 16;
 
-impl RestoreService {
+impl Backups {
     pub(super) async fn make_branch(
         &self,
         branch: &Branch,
@@ -48,14 +49,14 @@ impl RestoreService {
                     database,
                     collection,
                 };
-                self.collection_at(&name, at).await?.0
+                self.window.collection_at(&name, at, &*self.scrub).await?.0
             }
             None => {
                 let scope = BackupScope::of_collection(&database, &collection);
                 self.present_state(&[scope]).await?
             }
         };
-        let since = self.parts.clock.monotonic();
+        let since = self.clock.monotonic();
         let state = &pinned.state;
         let parent = pinned.only()?;
         progress.enter("publishing");
@@ -84,7 +85,7 @@ impl RestoreService {
         } = name;
         check_name(NameOf::Database, database)?;
         check_name(NameOf::Collection, collection)?;
-        let snapshot = self.parts.catalog.snapshot();
+        let snapshot = self.catalog.snapshot();
         snapshot.database(database)?;
         match snapshot.resolve(database, collection) {
             Err(_) => Ok(()),
@@ -109,7 +110,7 @@ impl RestoreService {
         }
         let target = self.restore_target();
         let placement = self.place(&parent.meta, to, points)?;
-        let mut verifier = self.verifier();
+        let mut verifier = self.scrub.verifier();
         let mut files = Vec::from_iter(
             parent
                 .manifests
@@ -150,10 +151,10 @@ impl RestoreService {
         meta: &CollectionMeta,
         pinned: Duration,
     ) -> Result<(), Failure> {
-        if self.parts.clock.monotonic().saturating_sub(pinned) < self.options.gc_grace / 2 {
+        if self.clock.monotonic().saturating_sub(pinned) < self.options.gc_grace / 2 {
             return Ok(());
         }
-        let manifests = self.coordinator()?.manifests_of(meta).await?;
+        let manifests = self.coordinator.get()?.manifests_of(meta).await?;
         let paths = manifests.iter().flat_map(|manifest| manifest.paths());
         let shared = paths.filter(|path| path.name().collection() != meta.id);
         let looks: Vec<_> = shared.map(|path| self.check_exists(path)).collect();
@@ -164,7 +165,7 @@ impl RestoreService {
     }
 
     async fn check_exists(&self, path: &ObjectPath) -> Result<(), Failure> {
-        match self.parts.store.size(path).await? {
+        match self.store.size(path).await? {
             Some(_) => Ok(()),
             None => Err(Failure::new(
                 Code::Conflict,

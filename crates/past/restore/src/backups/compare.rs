@@ -13,7 +13,7 @@ use holdfast_segment::{QuerySpec, SealedSegment};
 use holdfast_storage::Manifest;
 use holdfast_types::{Failure, FieldId, Pk, Timestamp};
 
-use crate::RestoreService;
+use super::Backups;
 
 /// Rows compared per batch, unless they are large.
 const PAGE_ROWS: usize = 10_000;
@@ -22,7 +22,7 @@ const PAGE_BYTES: u64 = 8 << 20;
 /// The number of rows that are equal, or the first difference.
 type Compared = Result<u64, String>;
 
-impl RestoreService {
+impl Backups {
     /// Reads all rows of a collection at `at`, from the query-nodes and from its files, and compares
     /// every value. Nothing may write to it.
     ///
@@ -37,7 +37,7 @@ impl RestoreService {
         // Use a separate pool, so that searches are not slowed down.
         let pool = CpuPool::new(1).map_err(|e| Failure::internal(e.to_string()))?;
         let mut rows = 0;
-        for manifest in self.coordinator()?.manifests_of(meta).await? {
+        for manifest in self.coordinator.get()?.manifests_of(meta).await? {
             match self.compare_shard(meta, &manifest, at, &pool).await? {
                 Ok(equal) => rows += equal,
                 Err(difference) => return Ok(Err(difference)),
@@ -55,7 +55,7 @@ impl RestoreService {
     ) -> Result<Compared, Failure> {
         let mut segments = Vec::with_capacity(manifest.segments.len());
         for entry in &manifest.segments {
-            let opened = open_any_size(&self.parts.store, pool, entry, meta);
+            let opened = open_any_size(&self.store, pool, entry, meta);
             segments.push(opened.await?);
         }
         let shard = ShardView {
@@ -74,7 +74,7 @@ impl RestoreService {
         let mut after = None;
         loop {
             let spec = page(meta, at, after.clone(), PAGE_ROWS);
-            let served = self.parts.queries.query(NodeQuery {
+            let served = self.queries.query(NodeQuery {
                 view: view.clone(),
                 segment_filter: SegmentFilter::default(),
                 spec: Arc::new(spec),
@@ -110,7 +110,7 @@ impl RestoreService {
             spec: Arc::new(spec),
             schema: Arc::clone(&meta.schema),
             bytes_max: None,
-            budget: Arc::clone(&self.parts.budget),
+            budget: Arc::clone(&self.budget),
         };
         query.run(pool, segments.to_vec()).await
     }

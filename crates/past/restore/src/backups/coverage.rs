@@ -12,8 +12,8 @@ use holdfast_node_api::coordinator::CollectionName;
 use holdfast_types::{CollectionId, Failure, FunctionKind, Timestamp};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::test_restore::is_test_database;
-use crate::RestoreService;
+use super::Backups;
+use crate::test_database::is_test_database;
 
 /// Number of collections whose rows are counted at the same time.
 const COUNTS_MAX: usize = 16;
@@ -125,10 +125,10 @@ impl Watch {
     }
 }
 
-impl RestoreService {
+impl Backups {
     /// Compares a backup with the server. A collection that can't be counted is left out.
     pub(super) async fn uncovered_by(&self, coverage: &Coverage) -> Uncovered {
-        let snapshot = self.parts.catalog.snapshot();
+        let snapshot = self.catalog.snapshot();
         let mut uncovered = Uncovered::default();
         let mut counts = Vec::new();
         for meta in snapshot.collections() {
@@ -144,7 +144,7 @@ impl RestoreService {
                         collection: meta.name.clone(),
                     };
                     counts.push(async move {
-                        let coordinator = self.coordinator().ok()?;
+                        let coordinator = self.coordinator.get().ok()?;
                         let rows = coordinator.row_count(&name).await.ok()?;
                         (rows > 0).then_some((shown, rows))
                     });

@@ -1,24 +1,22 @@
 //! Making, listing, verifying and deleting backups.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use holdfast_backup::{Backup, Lifecycle, Location, Progress, create::VERIFIED_BYTES_MAX};
 use holdfast_jobs::Claim;
 use holdfast_proto::backup::{BackupName, BackupReport, ListBackups, NewBackup};
 use holdfast_types::{Code, Failure, Timestamp};
 
-use super::{snapshots::check_not_of_snapshot, state::PinnedState};
+use super::{Backups, snapshots::check_not_of_snapshot};
 use crate::{
-    RestoreService,
-    locations::{self, may_block},
+    exports::PinnedState,
+    locations::{self, OWN_STORE, remember_location},
 };
 
-/// The location that means the server's own store.
-const OWN_STORE: &str = "";
 /// How long a failed backup waits for its location, which may be why it has failed.
 const ABANDON_WAIT: Duration = Duration::from_secs(10);
 
-impl RestoreService {
+impl Backups {
     pub(super) async fn create_backup(
         &self,
         new: &NewBackup,
@@ -27,9 +25,9 @@ impl RestoreService {
     ) -> Result<BackupReport, Failure> {
         let BackupName { location, name } = new.backup();
         check_not_of_snapshot(new.backup())?;
-        self.parts.catalog.check_may_write_to(location).await?;
-        let mut revision = self.parts.catalog.due_events().await?.revision;
-        let mut began_ms = Some(self.parts.clock.unix_ms());
+        self.catalog.check_may_write_to(location).await?;
+        let mut revision = self.catalog.due_events().await?.revision;
+        let mut began_ms = Some(self.clock.unix_ms());
         let made = match location.as_str() {
             OWN_STORE => self.create_own_backup(new, progress, claim).await,
             _ => self.create_copied_backup(new, progress, claim).await,
@@ -47,8 +45,7 @@ impl RestoreService {
         let summary = backup.summary();
         if location != OWN_STORE && new.scopes.is_empty() {
             let is_verified = new.is_full || summary.bytes <= VERIFIED_BYTES_MAX;
-            self.parts
-                .catalog
+            self.catalog
                 .record_backup(new.backup(), backup.ts, |record| {
                     record.has_everything = backup.left_out.is_empty();
                     record.revision = revision;
@@ -61,7 +58,7 @@ impl RestoreService {
             backup = name, location, ts = %backup.ts, bytes = summary.bytes,
             copied = progress.now().bytes_copied, collections = summary.collections.len(), "backup made"
         );
-        let own_disk = locations::own_disk_note(&self.parts.locations, location).await;
+        let own_disk = locations::own_disk_note(&self.locations, location).await;
         Ok(BackupReport {
             backups: vec![summary],
             damage: backup.lacks(None),
@@ -83,7 +80,7 @@ impl RestoreService {
         let location = opened.inspect_err(|_| self.watch_location(location))?;
 
         let mut begun = location.begin(name).await?;
-        let lifecycle = self.parts.locations.lifecycle(location.name()).await;
+        let lifecycle = self.locations.lifecycle(location.name()).await;
         // Lifecycle rules count from when an object was written, so reused objects would expire
         // before this backup.
         if new.is_full || matches!(lifecycle, Lifecycle::Removes(_)) {
@@ -96,7 +93,7 @@ impl RestoreService {
         let (PinnedState { state, pins, .. }, left_out) = self.state_now(new).await?;
         begun.left_out = left_out;
         claim.add_to_checkpoint(&[state.ts.0]).await?;
-        self.remember_location(location.name()).await?;
+        remember_location(self.manifests.meta(), location.name()).await?;
         let made = Box::pin(self.copy_intact(&location, begun, state, progress)).await;
         drop(pins);
         let note = match lifecycle {
@@ -142,15 +139,14 @@ impl RestoreService {
         progress: &Progress,
     ) -> Result<BackupReport, Failure> {
         let location = self.open_location(&backup.location).await?;
-        let began_ms = self.parts.clock.unix_ms();
+        let began_ms = self.clock.unix_ms();
         let report = location.verification(&backup.name, progress).await?;
         if !report.damage.is_empty() {
             self.record_test(backup, &report).await?;
         } else if !location.is_own() {
             for verified in &report.backups {
                 let ts = Timestamp(verified.timestamp);
-                self.parts
-                    .catalog
+                self.catalog
                     .record_backup(backup, ts, |record| record.verified_ms = Some(began_ms))
                     .await?;
             }
@@ -164,12 +160,11 @@ impl RestoreService {
         backup: &BackupName,
         report: &BackupReport,
     ) -> Result<(), Failure> {
-        let now_ms = self.parts.clock.unix_ms();
+        let now_ms = self.clock.unix_ms();
         // Other backups may share what is damaged.
         self.inspections.forget_backups();
         for tested in &report.backups {
-            self.parts
-                .catalog
+            self.catalog
                 .record_backup(backup, Timestamp(tested.timestamp), |record| {
                     record.damage = report.damage.first().cloned();
                     record.passed_ms = record.damage.is_none().then_some(now_ms);
@@ -187,18 +182,18 @@ impl RestoreService {
     ) -> Result<BackupReport, Failure> {
         check_not_of_snapshot(backup)?;
         let BackupName { location, name } = backup;
-        self.parts.catalog.check_may_write_to(location).await?;
+        self.catalog.check_may_write_to(location).await?;
         let location = self.open_location(location).await?;
-        if location.is_held(name, self.parts.clock.unix_ms()).await? {
+        if location.is_held(name, self.clock.unix_ms()).await? {
             return Err(Failure::invalid(format!(
                 "backup {name} is being restored: wait for that, or cancel it. If its server is gone, wait half an hour, or remove the files {name}/hold-* from {}",
                 location.name()
             )));
         }
         let ts = location.read(name).await.ok().map(|it| it.ts);
-        for record in self.parts.catalog.backup_records().await? {
+        for record in self.catalog.backup_records().await? {
             if record.backup == *backup || Some(record.ts) == ts {
-                self.parts.catalog.forget_backup(record.ts).await?;
+                self.catalog.forget_backup(record.ts).await?;
             }
         }
         let deleted = match location.delete(name, progress).await {
@@ -225,18 +220,12 @@ impl RestoreService {
 
     /// Opens a location for new backups.
     pub(super) async fn open_for_backups(&self, location: &str) -> Result<Location, Failure> {
-        let meta = self.parts.manifests.meta();
-        locations::open_for_backups(&self.parts.locations, meta, location).await
+        let meta = self.manifests.meta();
+        locations::open_for_backups(&self.locations, meta, location).await
     }
 
     /// Opens an existing backup location.
     pub(crate) async fn open_location(&self, location: &str) -> Result<Location, Failure> {
-        if location == OWN_STORE {
-            return self.own_backups.place().await;
-        }
-        let locations = Arc::clone(&self.parts.locations);
-        let place = location.to_owned();
-        let objects = may_block(move || locations.existing(&place)).await?;
-        Location::open(objects, location).await
+        locations::open_existing(&self.locations, &self.own_backups, location).await
     }
 }

@@ -1,49 +1,17 @@
 //! Creates the databases of a restore. An encrypted database is created before anything is copied,
 //! because the copies need its key. A plain one is created when its collections are ready.
 
-use std::sync::Arc;
-
 use holdfast_backup::{BackedUpState, Backup, ExportedCollection, Location};
-use holdfast_meta::{
-    DatabaseMeta,
-    keyring::{CIPHER_ENABLED, CIPHER_KEY, is_cipher_property},
-};
+use holdfast_meta::{DatabaseMeta, keyring::is_cipher_property};
 use holdfast_proto::backup::{BackupReport, BackupScope, Restore};
 use holdfast_types::{Code, Failure, shell::operand};
 
-use super::restore::Selected;
-use crate::RestoreService;
+use super::{Backups, restore::Selected};
 
-impl RestoreService {
+impl Backups {
     /// Whether a database has a keyring when it is restored here.
     pub(super) fn gets_keyring(&self, database: &DatabaseMeta) -> bool {
-        database.is_encrypted() || !self.parts.catalog.default_root_keys().is_empty()
-    }
-
-    /// Gives earlier definitions of databases the encryption that they have today, or had when they
-    /// were dropped. Their rows may be in newer files, and a root key may have been replaced because
-    /// it has leaked. Call it after the files of a state are known.
-    pub(crate) fn with_present_keys(
-        &self,
-        mut databases: Vec<Arc<DatabaseMeta>>,
-    ) -> Vec<Arc<DatabaseMeta>> {
-        let snapshot = self.parts.catalog.snapshot();
-        for database in &mut databases {
-            let keyring = snapshot.keyrings().of(database.id);
-            let Some(keyring) = keyring.filter(|it| it.current.is_some()) else {
-                continue;
-            };
-            let cipher = [
-                (CIPHER_ENABLED.to_owned(), "true".to_owned()),
-                (CIPHER_KEY.to_owned(), keyring.root_keys().join(",")),
-            ];
-            if !cipher.iter().all(|it| database.properties.contains(it)) {
-                let properties = &mut Arc::make_mut(database).properties;
-                properties.retain(|(key, _)| !is_cipher_property(key));
-                properties.extend(cipher);
-            }
-        }
-        databases
+        database.is_encrypted() || !self.catalog.default_root_keys().is_empty()
     }
 
     /// Keeps the rows of an encrypted database out of a plain one, even if their files are still plain.
@@ -62,7 +30,7 @@ impl RestoreService {
             .iter()
             .flatten()
             .any(|it| !it.segments.is_empty());
-        let snapshot = self.parts.catalog.snapshot();
+        let snapshot = self.catalog.snapshot();
         if has_rows
             && source.is_some_and(|it| it.is_encrypted())
             && !snapshot.database(to).is_ok_and(|it| it.is_encrypted())
@@ -93,7 +61,7 @@ impl RestoreService {
                 for Selected { collection, .. } in &*selected {
                     if collection.meta.database == database.id {
                         location
-                            .check_keys(backup, collection, self.parts.store.keys())
+                            .check_keys(backup, collection, self.store.keys())
                             .await?;
                     }
                 }
@@ -154,7 +122,7 @@ impl RestoreService {
         name: &str,
         is_whole: bool,
     ) -> Result<Option<String>, Failure> {
-        let catalog = &self.parts.catalog;
+        let catalog = &self.catalog;
         let properties = || catalog.properties_for_restore(name, &database.properties);
         let snapshot = catalog.snapshot();
         let Ok(present) = snapshot.database(name) else {

@@ -5,9 +5,10 @@ use holdfast_node_api::coordinator::CollectionName;
 use holdfast_proto::backup::BackupReport;
 use holdfast_types::{Code, Failure};
 
-use crate::{RestoreService, plans::plan_backup};
+use super::Backups;
+use crate::plans::plan_backup;
 
-impl RestoreService {
+impl Backups {
     /// Reports what the restore would give. What it would not find or would refuse counts as damage.
     pub(super) async fn plan_restore(
         &self,
@@ -25,7 +26,7 @@ impl RestoreService {
             if let Err(refused) = self.check_no_alias(&name) {
                 plan.missing.push(refused.message);
             }
-            let keys = self.parts.store.keys();
+            let keys = self.store.keys();
             match Box::pin(location.check_keys(backup, collection, keys)).await {
                 Err(locked) if locked.code == Code::Locked => {
                     plan.collections.remove(&collection.meta.id);
@@ -35,7 +36,7 @@ impl RestoreService {
                 checked => checked?,
             }
         }
-        let catalog = &self.parts.catalog;
+        let catalog = &self.catalog;
         let snapshot = catalog.snapshot();
         for database in &backup.databases {
             // An encrypted database that exists keeps its keyring.

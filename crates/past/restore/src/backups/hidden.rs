@@ -11,26 +11,21 @@
 
 mod open;
 
-use std::{
-    collections::{BTreeSet, VecDeque},
-    convert::Infallible,
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::VecDeque, convert::Infallible, sync::Arc, time::Duration};
 
 use holdfast_backup::ExportedCollection;
 use holdfast_meta::{CollectionMeta, LoadSpec, Moment};
 use holdfast_node_api::coordinator::{CollectionName, OpenMomentRequest};
 use holdfast_proto::backup::BackupReport;
 use holdfast_types::{Code, CollectionId, Failure, Timestamp};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, watch},
     time::{Instant, sleep, timeout},
 };
 
 use self::open::{Limits, Open, OpenBranches};
-use crate::RestoreService;
+use super::Backups;
 
 /// Maximum number of moments that wait for their branches.
 const WAITING_MAX: usize = 64;
@@ -53,9 +48,7 @@ type Outcome = Option<Result<CollectionId, Failure>>;
 pub(crate) struct Moments {
     state: Mutex<State>,
     /// Wakes the loop that creates and drops hidden branches.
-    pub(crate) wanted: Notify,
-    /// See [`RestoreService::pending_changes`].
-    changing: Mutex<Vec<(CollectionId, Timestamp)>>,
+    wanted: Notify,
 }
 
 #[derive(Default)]
@@ -77,8 +70,7 @@ impl Drop for Serving<'_> {
     }
 }
 
-impl RestoreService {
-    ///
+impl Backups {
     /// Returns the id of the collection that serves reads of a past moment: the collection itself,
     /// or a hidden branch, which is created if necessary.
     ///
@@ -87,8 +79,8 @@ impl RestoreService {
     pub async fn open_moment(&self, request: &OpenMomentRequest) -> Result<i64, Failure> {
         let id = CollectionId(request.collection);
         let at = Timestamp(request.at);
-        self.check_moment(at).await?;
-        self.wait_for_changes_until(Some(id), at).await?;
+        self.window.check_moment(at).await?;
+        self.window.wait_for_changes_until(Some(id), at).await?;
         let today = self.resolve(&request.name).ok();
         if today.is_some_and(|meta| meta.id == id && self.answers_itself(&meta, at)) {
             return Ok(request.collection);
@@ -96,7 +88,7 @@ impl RestoreService {
         let mut outcome = {
             let state = &mut *self.moments.state.lock();
             state.open.retain(|open| self.may_stay(open));
-            if let Some(id) = state.open.read(request, self.parts.clock.monotonic()) {
+            if let Some(id) = state.open.read(request, self.clock.monotonic()) {
                 return Ok(id.0);
             }
             state.wait_for(request)?
@@ -107,46 +99,14 @@ impl RestoreService {
         Ok(known.ok_or_else(stopping)??.0)
     }
 
-    /// Returns the definition changes that have a timestamp but are not in the catalog snapshot.
-    /// They are under way, have failed, or were committed although their calls failed.
-    pub(crate) fn pending_changes(&self) -> MutexGuard<'_, Vec<(CollectionId, Timestamp)>> {
-        let mut changing = self.moments.changing.lock();
-        let snapshot = self.parts.catalog.snapshot();
-        changing.retain(|(id, ts)| {
-            let meta = snapshot.collection(*id);
-            *ts > snapshot.last_change()
-                && meta.is_some_and(|meta| *ts > meta.redefined.max(meta.updated))
-        });
-        changing
-    }
-
-    /// Waits until the snapshot has the changes of one collection, or of all, that are dated up to `at`.
-    pub(crate) async fn wait_for_changes_until(
-        &self,
-        only: Option<CollectionId>,
-        at: Timestamp,
-    ) -> Result<(), Failure> {
-        let ids: BTreeSet<CollectionId> = self
-            .pending_changes()
-            .iter()
-            .filter(|(id, ts)| *ts <= at && only.is_none_or(|only| only == *id))
-            .map(|(id, _)| *id)
-            .collect();
-        for id in ids {
-            self.parts.catalog.at_rest(|| ()).await;
-            let latest = self.parts.catalog.latest(id).await;
-            latest
-                .map_err(|f| f.within("the outcome of a change before this moment is unknown"))?;
-        }
-        Ok(())
-    }
-
     /// Whether a collection can serve a read at `at` without a hidden branch: it still has all that
     /// it had then, and will for as long as a read takes.
     fn answers_itself(&self, meta: &CollectionMeta, at: Timestamp) -> bool {
         let is_whole = |load: &LoadSpec| load.fields.is_empty() && load.partitions.is_empty();
-        at >= self.start_of_window(self.options.dead_rows_retention / 2)
-            && at >= self.trimmed().before(meta.id)
+        at >= self
+            .window
+            .start_of_window(self.options.dead_rows_retention / 2)
+            && at >= self.window.trimmed().before(meta.id)
             && meta.check_moment(at).is_ok()
             && meta.load.as_ref().is_some_and(is_whole)
             && meta.indexes.iter().all(|index| index.created <= at)
@@ -155,16 +115,19 @@ impl RestoreService {
 
     /// Whether a branch exists, is in use, and shows a moment that has not left the window.
     fn may_stay(&self, open: &Open) -> bool {
-        let snapshot = self.parts.catalog.snapshot();
+        let snapshot = self.catalog.snapshot();
         let Some(branch) = snapshot.collection(open.id) else {
             return false;
         };
         let shown = snapshot.collection(branch.public_id()).unwrap_or(branch);
-        let kept = self.window_of(shown).max(self.options.dead_rows_retention);
-        Timestamp(open.request.at) >= self.start_of_window(kept)
+        let kept = self
+            .window
+            .window_of(shown)
+            .max(self.options.dead_rows_retention);
+        Timestamp(open.request.at) >= self.window.start_of_window(kept)
             && open.holder == self.holder_of(&open.request.name)
-            && Timestamp(open.request.at) >= self.trimmed().before(branch.public_id())
-            && !open.is_abandoned(self.parts.clock.monotonic())
+            && Timestamp(open.request.at) >= self.window.trimmed().before(branch.public_id())
+            && !open.is_abandoned(self.clock.monotonic())
     }
 
     /// Makes the branches that readers wait for, and drops those that are not needed any more.
@@ -177,10 +140,13 @@ impl RestoreService {
             }
             let next = moments.state.lock().next();
             let Some(request) = next else {
-                let period = self.options.scheduling_interval;
-                timeout(period, moments.wanted.notified())
-                    .await
-                    .unwrap_or_default();
+                tokio::select! {
+                    biased;
+                    () = moments.wanted.notified() => {}
+                    // The branches of the moments that were given up must be dropped.
+                    () = self.window.next_trim() => {}
+                    () = sleep(self.options.scheduling_interval) => {}
+                }
                 continue;
             };
             let holder = self.holder_of(&request.name);
@@ -192,7 +158,7 @@ impl RestoreService {
                     holder,
                     id,
                     bytes,
-                    last_read: self.parts.clock.monotonic(),
+                    last_read: self.clock.monotonic(),
                 });
                 id
             });
@@ -203,7 +169,7 @@ impl RestoreService {
     }
 
     async fn drop_unused_branches(&self) -> Result<(), Failure> {
-        let catalog = &self.parts.catalog;
+        let catalog = &self.catalog;
         let state = &self.moments.state;
         state.lock().open.retain(|open| self.may_stay(open));
         let mut unused: Vec<_> = catalog.snapshot().hidden().cloned().collect();
@@ -211,7 +177,7 @@ impl RestoreService {
         for meta in unused {
             catalog.begin_drop_hidden(meta.id).await?;
             // If this fails, reconciliation finishes the drop.
-            self.coordinator()?.clean_up(&meta).await?;
+            self.coordinator.get()?.clean_up(&meta).await?;
             tracing::info!(collection = %meta.id, "hidden branch dropped");
         }
         Ok(())
@@ -223,15 +189,15 @@ impl RestoreService {
         request: &OpenMomentRequest,
     ) -> Result<(CollectionId, u64), Failure> {
         let at = Timestamp(request.at);
-        let today = self.parts.catalog.snapshot();
+        let today = self.catalog.snapshot();
         let today = match request.collection {
             0 => None,
             id => Some(&**today.require_collection(CollectionId(id))?),
         };
         let name = request.name.clone();
-        let (pinned, _) = self.collection_at(&name, at).await?;
+        let (pinned, _) = self.window.collection_at(&name, at, &*self.scrub).await?;
         let then = pinned.only()?;
-        let since = self.parts.clock.monotonic();
+        let since = self.clock.monotonic();
         // The caller's privileges are for this collection only.
         if today.is_some_and(|today| today.id != then.meta.id) {
             let name = &name.collection;
@@ -276,7 +242,7 @@ impl RestoreService {
 
     async fn publish_hidden(&self, meta: &CollectionMeta, since: Duration) -> Result<(), Failure> {
         self.check_shared_files(meta, since).await?;
-        self.parts.catalog.publish_hidden(meta).await
+        self.catalog.publish_hidden(meta).await
     }
 
     /// The collection that has a name today.
@@ -288,12 +254,12 @@ impl RestoreService {
     async fn make_room(&self, bytes: u64) -> Result<(), Failure> {
         let limits = Limits {
             branches: self.options.open_moments_max,
-            bytes: self.parts.budget.total() / BUDGET_DIVISOR,
+            bytes: self.budget.total() / BUDGET_DIVISOR,
         };
         limits.check_one(bytes)?;
         let deadline = Instant::now() + ROOM_WAIT_MAX;
         loop {
-            let now = self.parts.clock.monotonic();
+            let now = self.clock.monotonic();
             let room = self.moments.state.lock().open.make_room(bytes, limits, now);
             match room {
                 Ok(()) => return self.drop_unused_branches().await,
@@ -370,4 +336,42 @@ fn memory_of(collection: &ExportedCollection) -> u64 {
 
 fn stopping() -> Failure {
     Failure::new(Code::Unavailable, "the coordinator is stopping")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn moment(at: usize) -> OpenMomentRequest {
+        OpenMomentRequest {
+            at: at as u64,
+            ..OpenMomentRequest::default()
+        }
+    }
+
+    #[test]
+    fn readers_of_one_moment_share_a_place_in_the_queue_until_all_have_left() {
+        let mut state = State::default();
+        let mut readers =
+            Vec::from_iter((0..WAITING_MAX).map(|at| state.wait_for(&moment(at)).unwrap()));
+        let refused = state.wait_for(&moment(WAITING_MAX)).unwrap_err();
+        assert_eq!(refused.code, Code::QuotaExceeded);
+        let second_reader = state.wait_for(&moment(0)).unwrap();
+        drop(readers.remove(0));
+        assert_eq!(state.next(), Some(moment(0)));
+        drop(second_reader);
+        assert_eq!(state.next(), Some(moment(1)));
+    }
+
+    #[test]
+    fn no_reader_waits_for_a_loop_that_has_ended() {
+        let moments = Moments::default();
+        let reader = moments.state.lock().wait_for(&moment(1)).unwrap();
+        drop(Serving(&moments));
+        assert!(reader.has_changed().is_err());
+        assert_eq!(
+            moments.state.lock().wait_for(&moment(1)).unwrap_err(),
+            stopping()
+        );
+    }
 }

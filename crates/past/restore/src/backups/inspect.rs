@@ -18,10 +18,13 @@ use holdfast_node_api::{
 use holdfast_storage::{Digest, Store, metered::Meter};
 use holdfast_types::{Code, Failure, Timestamp};
 
-use super::{coverage::Coverage, live::Live};
-use crate::{
-    RestoreService,
+use super::{
+    Backups,
+    coverage::Coverage,
     inspections::{Finding, too_slow},
+    live::Live,
+};
+use crate::{
     locations::{is_on_own_disk, may_block},
     plans::plan_backup,
 };
@@ -60,7 +63,7 @@ impl Finding for Vec<PlannedBackup> {
     }
 }
 
-impl RestoreService {
+impl Backups {
     /// Inspects the backups of the whole server in each location, from the newest down to the first
     /// without a problem.
     pub(crate) async fn inspect_backups(
@@ -68,7 +71,7 @@ impl RestoreService {
         live: &Live,
         is_fresh: bool,
     ) -> Result<Vec<InspectedBackup>, Failure> {
-        let records = self.parts.catalog.backup_records().await?;
+        let records = self.catalog.backup_records().await?;
         let events = self.due_events(&records, live).await?;
         let mut locations: BTreeMap<String, Vec<BackupRecord>> = BTreeMap::new();
         for record in records {
@@ -89,9 +92,9 @@ impl RestoreService {
         records: &[BackupRecord],
         live: &Live,
     ) -> Result<DueEvents, Failure> {
-        let catalog = &self.parts.catalog;
+        let catalog = &self.catalog;
         let events = catalog.due_events().await?;
-        let now_ms = self.parts.clock.unix_ms();
+        let now_ms = self.clock.unix_ms();
         let has_gone_back = records.iter().any(|it| {
             it.is_of_whole_server()
                 && events.since(it, DueCause::Clock).is_none()
@@ -116,8 +119,8 @@ impl RestoreService {
             return Vec::new();
         };
         let inspector = Inspector {
-            locations: Arc::clone(&self.parts.locations),
-            catalog: Arc::clone(&self.parts.catalog),
+            locations: Arc::clone(&self.locations),
+            catalog: Arc::clone(&self.catalog),
             embedder: self.embedder.get().cloned(),
             records: records.clone(),
         };
@@ -128,7 +131,7 @@ impl RestoreService {
         let began = inspected.as_ref().map(|it| it.began);
         let found = inspected.map_or_else(|| Err(too_slow()), |it| it.found);
         let is_on_own_disk =
-            found.is_ok() && is_on_own_disk(&self.parts.locations, &newest.backup.location).await;
+            found.is_ok() && is_on_own_disk(&self.locations, &newest.backup.location).await;
         let planned = found.unwrap_or_else(|failure| {
             vec![PlannedBackup {
                 record: newest.clone(),
@@ -145,7 +148,7 @@ impl RestoreService {
             outgrown_by = coverage.outdated_by(&self.uncovered_by(coverage).await);
         }
 
-        let now_ms = self.parts.clock.unix_ms();
+        let now_ms = self.clock.unix_ms();
         // A time that has not come yet proves nothing.
         let age_of = |ms: u64| {
             (ms <= now_ms.saturating_add(CLOCK_ERROR_MAX_MS)).then(|| now_ms.saturating_sub(ms))

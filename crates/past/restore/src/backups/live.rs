@@ -10,13 +10,13 @@ use holdfast_storage::mirror::bootstrap::used_channels;
 use holdfast_types::{ChannelId, Failure, Lsn, Timestamp};
 use tokio::time::{Instant, timeout};
 
-use super::test_restore::is_test_database;
+use super::Backups;
 use crate::{
-    RestoreService,
     plans::{
         definitions::{define_access, define_collection, define_database},
         user_names,
     },
+    test_database::is_test_database,
 };
 
 /// How long the owners of the channels may take to name their last records.
@@ -47,10 +47,10 @@ impl Live {
     }
 }
 
-impl RestoreService {
+impl Backups {
     /// Describes the server. The positions are left out if a channel's owner does not answer.
     pub(crate) async fn live(&self) -> Live {
-        let snapshot = self.parts.catalog.snapshot();
+        let snapshot = self.catalog.snapshot();
         let mut plan = RecoveryPlan::of_catalog(&snapshot);
         for meta in snapshot.collections() {
             let database = snapshot.database_by_id(meta.database);
@@ -62,7 +62,7 @@ impl RestoreService {
         for database in snapshot.databases().filter(|it| !is_test_database(it)) {
             define_database(&mut plan, database);
         }
-        let access = &self.parts.access;
+        let access = &self.access;
         define_access(&mut plan, &access.directory());
         let mut users = user_names(access);
         // Without logins, root has nothing that could be lost.
@@ -83,10 +83,10 @@ impl RestoreService {
 
     /// The last record of each channel, and a timestamp that is not before it.
     pub(super) async fn log_ends(&self) -> Result<BTreeMap<ChannelId, (Lsn, Timestamp)>, Failure> {
-        let channels = Vec::from_iter(self.parts.channels.now());
+        let channels = Vec::from_iter(self.channels.now());
         let mut asked = Vec::new();
         for channel in &channels {
-            let streams = &self.parts.streams;
+            let streams = &self.streams;
             asked.push(streams.point_of_channel(*channel, Timestamp::ZERO));
         }
         let points = try_join_all(asked).await?;

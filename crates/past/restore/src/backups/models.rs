@@ -3,9 +3,9 @@
 use holdfast_meta::CollectionMeta;
 use holdfast_node_api::coordinator::CollectionName;
 
-use crate::RestoreService;
+use super::Backups;
 
-impl RestoreService {
+impl Backups {
     /// Says which models of a collection a restore pauses, and which this server could not call.
     pub(super) fn about_models(&self, name: &CollectionName, meta: &CollectionMeta) -> Vec<String> {
         let CollectionName {

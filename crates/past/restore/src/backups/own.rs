@@ -5,10 +5,10 @@ use holdfast_jobs::Claim;
 use holdfast_proto::backup::NewBackup;
 use holdfast_types::Failure;
 
-use super::state::PinnedState;
-use crate::RestoreService;
+use super::Backups;
+use crate::exports::PinnedState;
 
-impl RestoreService {
+impl Backups {
     /// Makes a backup that refers to the store's objects instead of copying them. Also returns a
     /// note if some objects were not verified.
     pub(super) async fn create_own_backup(
@@ -41,7 +41,7 @@ impl RestoreService {
             mut left_out,
         ) = self.state_now(new).await?;
         progress.enter("verifying");
-        let verifier = self.verifier();
+        let verifier = self.scrub.verifier();
         let place = self.own_backups.place().await?;
         self.leave_out_damaged(&verifier, &mut state, &mut left_out)
             .await?;

@@ -1,32 +1,12 @@
 //! Backups and restores that leave out damaged collections, so that one does not hold up the others.
 
-use std::sync::Arc;
-
 use holdfast_backup::{BackedUpState, Backup, Begun, LeftOut, Location, Progress};
-use holdfast_meta::{CollectionMeta, DatabaseMeta};
 use holdfast_proto::backup::BackupReport;
 use holdfast_storage::ObjectPath;
 use holdfast_types::{Code, Failure};
 
-use super::restore::Selected;
-use crate::{RestoreService, scrub::Pass};
-
-/// Turns the failure of a damaged or locked collection into a [`LeftOut`] entry. Any other failure
-/// is returned as an error.
-pub(super) fn leave_out(
-    databases: &[Arc<DatabaseMeta>],
-    meta: &CollectionMeta,
-    failure: Failure,
-) -> Result<LeftOut, Failure> {
-    match databases.iter().find(|it| it.id == meta.database) {
-        Some(database) if matches!(failure.code, Code::Corrupt | Code::Locked) => Ok(LeftOut {
-            database: database.name.clone(),
-            collection: meta.name.clone(),
-            reason: failure.message,
-        }),
-        _ => Err(failure),
-    }
-}
+use super::{Backups, restore::Selected};
+use crate::{exports::leave_out, scrub::Pass};
 
 /// The failure of a task that would leave out everything.
 pub(super) fn all_damaged(left_out: &[impl ToString]) -> Failure {
@@ -36,7 +16,7 @@ pub(super) fn all_damaged(left_out: &[impl ToString]) -> Failure {
     )
 }
 
-impl RestoreService {
+impl Backups {
     /// Moves the collections whose files are lost from the state to `left_out`.
     pub(super) async fn leave_out_damaged(
         &self,
@@ -70,14 +50,14 @@ impl RestoreService {
         loop {
             match (
                 location
-                    .complete(&begun, &state, &self.parts.store, progress)
+                    .complete(&begun, &state, &self.store, progress)
                     .await,
                 rereads.next(),
             ) {
                 (Err(failure), Some(bytes)) if failure.code == Code::Corrupt => {
                     progress.start_over("verifying");
                     self.leave_out_damaged(
-                        &self.verifier().rereading(bytes),
+                        &self.scrub.verifier().rereading(bytes),
                         &mut state,
                         &mut begun.left_out,
                     )

@@ -10,16 +10,17 @@ use holdfast_proto::backup::{BackupReport, BackupScope, RestoreAt, RestoreDroppe
 use holdfast_types::{ChannelId, Code, Failure, Lsn, Timestamp, counted};
 
 use super::{
-    restore::{Destination, Naming, settle_ttl},
+    Backups,
+    publish::{Destination, Naming, settle_ttl},
     resume::{Published, note_branch},
-    state::PinnedState,
 };
 use crate::{
-    RestoreService, STORE_WAIT,
+    STORE_WAIT,
+    exports::PinnedState,
     window::{concerns_one, left_out_because},
 };
 
-impl RestoreService {
+impl Backups {
     pub(super) async fn restore_at(
         &self,
         restore: &RestoreAt,
@@ -45,15 +46,19 @@ impl RestoreService {
         // For several collections, read the state even if all are published, to report those that
         // were left out.
         let pinned = match scope.as_ref().map(BackupScope::names) {
-            None => self.collections_at(None, at).await?,
-            Some((name, None)) => self.collections_at(Some(name), at).await?,
+            None => self.window.collections_at(None, at, &*self.scrub).await?,
+            Some((name, None)) => {
+                self.window
+                    .collections_at(Some(name), at, &*self.scrub)
+                    .await?
+            }
             Some((_, Some(_))) if before.is_all => return Ok(before.report),
             Some((database, Some(collection))) => {
                 let asked = CollectionName {
                     database: database.to_owned(),
                     collection: collection.to_owned(),
                 };
-                let (pinned, name) = self.collection_at(&asked, at).await?;
+                let (pinned, name) = self.window.collection_at(&asked, at, &*self.scrub).await?;
                 let to = Destination {
                     database: Some(to.database.unwrap_or(database)),
                     collection: Some(to.collection.unwrap_or(&name)),
@@ -105,7 +110,8 @@ impl RestoreService {
         let reading = Box::pin(async {
             match (scope.names(), restore.partition.as_deref()) {
                 ((database, Some(collection)), Some(partition)) => {
-                    self.state_with_partition(database, collection, partition)
+                    self.window
+                        .state_with_partition(database, collection, partition)
                         .await
                 }
                 ((database, Some(collection)), None) => {
@@ -116,15 +122,15 @@ impl RestoreService {
                             name.collection, name.database
                         )));
                     }
-                    self.dropped_state(scope).await
+                    self.window.dropped_state(scope).await
                 }
-                ((_, None), None) => self.dropped_state(scope).await,
+                ((_, None), None) => self.window.dropped_state(scope).await,
                 ((_, None), Some(_)) => Err(Failure::invalid(
                     "a partition belongs to a collection: name that",
                 )),
             }
         });
-        let pinned = self.parts.store.unless_down(STORE_WAIT, reading).await?;
+        let pinned = self.store.unless_down(STORE_WAIT, reading).await?;
         let mut report = self
             .restore_state(&pinned, to, before, progress, claim)
             .await?;
@@ -140,8 +146,8 @@ impl RestoreService {
         database: &str,
         collection: &str,
     ) -> Result<BTreeMap<ChannelId, Lsn>, Failure> {
-        let snapshot = self.parts.catalog.snapshot();
-        let streams = &self.parts.streams;
+        let snapshot = self.catalog.snapshot();
+        let streams = &self.streams;
         let mut ends = BTreeMap::new();
         for channel in &snapshot.resolve(database, collection)?.shards {
             let end = streams.point_of_channel(*channel, Timestamp::ZERO).await?;
@@ -158,7 +164,7 @@ impl RestoreService {
         starts: &BTreeMap<ChannelId, Lsn>,
         report: &mut BackupReport,
     ) {
-        let snapshot = self.parts.catalog.snapshot();
+        let snapshot = self.catalog.snapshot();
         let source = state.collections.first();
         let Some(kept) = source.and_then(|it| snapshot.collection(it.meta.id)) else {
             return;
@@ -168,7 +174,7 @@ impl RestoreService {
             return;
         };
         let name = format!("{}.{}", restored.database, kept.name);
-        match self.count_writes(kept, starts, state.ts).await {
+        match self.window.count_writes(kept, starts, state.ts).await {
             Ok(0) => {}
             Ok(writes) => report.damage.push(format!(
                 "collection {} lacks {} that came during the restore: `holdfast changes {name} --cursor {}` prints them, so write them again before you drop {name}",
@@ -182,9 +188,9 @@ impl RestoreService {
 
     /// Says what a restore of several collections leaves out.
     fn about_others(&self, scope: Option<&BackupScope>, state: &BackedUpState) -> Vec<String> {
-        let snapshot = self.parts.catalog.snapshot();
+        let snapshot = self.catalog.snapshot();
         let mut notes = Vec::new();
-        if self.parts.recovery.window.is_zero() {
+        if self.recovery.window.is_zero() {
             notes.push("without a recovery window, collections that were dropped since then are not restored".to_owned());
         }
         for meta in snapshot
@@ -215,7 +221,7 @@ impl RestoreService {
         claim: &Claim,
     ) -> Result<BackupReport, Failure> {
         let state = &pinned.state;
-        let since = self.parts.clock.monotonic();
+        let since = self.clock.monotonic();
         let mut report = before.report;
         let mut noted = Vec::new();
         report.damage.extend(pinned.left_out.iter().cloned());

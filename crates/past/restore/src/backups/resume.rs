@@ -17,8 +17,8 @@ use holdfast_node_api::coordinator::CollectionName;
 use holdfast_proto::backup::{BackupName, BackupReport, RestoredCollection};
 use holdfast_types::{CollectionId, Failure, Timestamp, counted};
 
-use super::{kept_names::name_of_state, restore::Selected};
-use crate::RestoreService;
+use super::{Backups, restore::Selected};
+use crate::kept_names::name_of_state;
 
 /// What earlier attempts of a task that makes branches have published.
 #[derive(Debug, Default)]
@@ -30,12 +30,12 @@ pub(super) struct Published {
     pub(super) is_all: bool,
 }
 
-impl RestoreService {
+impl Backups {
     /// Finds the branches that [`note_branch`] recorded, and abandons the unpublished ones, so that
     /// no earlier attempt can publish them.
     pub(super) async fn published_before(&self, claim: &Claim) -> Result<Published, Failure> {
         let mut published = Published::default();
-        let catalog = &self.parts.catalog;
+        let catalog = &self.catalog;
         let checkpoint = claim.checkpoint().await?;
         let (noted, _) = checkpoint.as_chunks::<3>();
         let id = |noted: u64| CollectionId(noted.cast_signed());
@@ -47,7 +47,7 @@ impl RestoreService {
             catalog.finish_renaming().await?;
             let previous = catalog.replaced_by(meta.id).await?;
             if let Some(previous) = &previous {
-                self.wait_until_name_is_lost(previous.id).await;
+                self.lost_names.wait_until_announced(previous.id).await;
             }
             let snapshot = catalog.snapshot();
             let database = snapshot.database_by_id(meta.database);
@@ -82,7 +82,7 @@ impl RestoreService {
         report: &mut BackupReport,
         claim: &Claim,
     ) -> Result<Vec<Selected<'b>>, Failure> {
-        let catalog = &self.parts.catalog;
+        let catalog = &self.catalog;
         let checkpoint = claim.checkpoint().await?;
         let mut left = Vec::new();
         'all: for selected in all {
@@ -97,7 +97,7 @@ impl RestoreService {
                         .await?;
                     let previous = catalog.replaced_by(id).await?;
                     if let Some(previous) = &previous {
-                        self.wait_until_name_is_lost(previous.id).await;
+                        self.lost_names.wait_until_announced(previous.id).await;
                     }
                     report.restored.push(RestoredCollection {
                         database: selected.to.database,
@@ -140,7 +140,7 @@ impl RestoreService {
         let kept = name_of_state(collection, "undone", ts);
         let mut report = match self.undo_restore(database, collection, &kept).await {
             Ok(report) => report,
-            Err(failure) => match self.parts.catalog.latest(restored).await? {
+            Err(failure) => match self.catalog.latest(restored).await? {
                 Some(meta) if meta.name == kept => {
                     self.report_undone(name.clone(), kept, Vec::new()).await
                 }
@@ -150,9 +150,10 @@ impl RestoreService {
         // Not a failure: an operator who tried again would undo the restore before this one.
         if let Ok(previous) = self.resolve(&name) {
             let moving = async {
-                let catalog = &self.parts.catalog;
+                let catalog = &self.catalog;
                 let snapshots = catalog.collection_snapshots(Some(restored)).await?;
-                self.move_snapshots(snapshots, previous.id, &mut report)
+                self.snapshots
+                    .move_snapshots(snapshots, previous.id, &mut report)
                     .await
             };
             let moved = moving.await;

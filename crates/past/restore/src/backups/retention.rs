@@ -8,7 +8,7 @@ use holdfast_meta::{Retention, Schedule, ScheduleStatus};
 use holdfast_proto::backup::BackupName;
 use holdfast_types::{Code, Failure};
 
-use crate::RestoreService;
+use super::Backups;
 
 /// What retention knows about a complete backup.
 #[derive(Debug, Default)]
@@ -116,7 +116,7 @@ fn expired(retention: &Retention, backups: &BTreeMap<u64, Candidate>) -> Vec<u64
     expired
 }
 
-impl RestoreService {
+impl Backups {
     /// Returns the next backup of a schedule to delete. Only partial backups and those older than
     /// the newest good one qualify, and never one that any server is using or that another server
     /// completed.
@@ -153,7 +153,7 @@ impl RestoreService {
             .map(|ms| schedule.backup_at(ms))
             .collect();
         // Deleting a backup would break a job that is still writing or reading it.
-        for job in self.parts.catalog.jobs().await? {
+        for job in self.catalog.jobs().await? {
             // Match by name alone, because one location can be spelled in several ways.
             let subject = job.work.describe().1;
             expired.retain(|backup| job.has_ended() || !subject.ends_with(&backup.name));
@@ -170,10 +170,7 @@ impl RestoreService {
         for backup in expired {
             // The jobs of other servers are not in this catalog. Only a hold shows that one of them
             // is reading the backup.
-            if !location
-                .is_held(&backup.name, self.parts.clock.unix_ms())
-                .await?
-            {
+            if !location.is_held(&backup.name, self.clock.unix_ms()).await? {
                 return Ok(Some(backup));
             }
         }
@@ -233,8 +230,8 @@ impl RestoreService {
         schedule: &Schedule,
         status: &ScheduleStatus,
     ) -> Result<BTreeMap<u64, Candidate>, Failure> {
-        let this_server = self.server_id().await?;
-        let records = self.parts.catalog.backup_records().await?;
+        let this_server = self.exports.server_id().await?;
+        let records = self.catalog.backup_records().await?;
         let mut candidates = BTreeMap::new();
         for name in names {
             let Some(ms) = schedule.time_of(&name) else {

@@ -6,14 +6,14 @@ use holdfast_meta::{BackupRecord, Schedule, ScheduleStep};
 use holdfast_types::Failure;
 use tokio::time::{Instant, timeout};
 
-use crate::RestoreService;
+use super::Backups;
 
 /// Pause between two attempts to open a location that has failed.
 const WATCH_INTERVAL: Duration = Duration::from_secs(3);
 /// Timeout for such an attempt, which delays the other schedules.
 const OPEN_MAX: Duration = Duration::from_secs(5);
 
-impl RestoreService {
+impl Backups {
     /// Has the schedules of a location retry their failed backups as soon as it can be opened.
     pub(super) fn watch_location(&self, location: &str) {
         if !location.is_empty() {
@@ -41,7 +41,7 @@ impl RestoreService {
                 && it.has_everything
                 && it.requested_ms.is_some_and(|ms| since.contains(&ms))
         };
-        let records = self.parts.catalog.backup_records().await?;
+        let records = self.catalog.backup_records().await?;
         Ok(records.iter().any(has_succeeded) || self.opens_again(location).await)
     }
 
@@ -51,7 +51,7 @@ impl RestoreService {
             return false;
         }
         let opening = async {
-            self.parts.catalog.check_may_write_to(location).await?;
+            self.catalog.check_may_write_to(location).await?;
             self.open_for_backups(location).await
         };
         let opened = timeout(OPEN_MAX, opening).await;

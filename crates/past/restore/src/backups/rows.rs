@@ -42,7 +42,8 @@ use holdfast_types::{
 };
 
 use self::fields::FieldMap;
-use crate::{RestoreService, window::are_related};
+use super::Backups;
+use crate::window::are_related;
 
 /// Rows compared and written per batch, unless they are large.
 const PAGE_ROWS: usize = 10_000;
@@ -102,7 +103,7 @@ struct RowRestore<'r> {
     bytes: u64,
 }
 
-impl RestoreService {
+impl Backups {
     pub(super) async fn restore_rows(
         &self,
         restore: &RestoreRows,
@@ -132,10 +133,10 @@ impl RestoreService {
             )));
         }
         progress.enter("reading the state");
-        let (past, _) = self.collection_at(&name, at).await?;
+        let (past, _) = self.window.collection_at(&name, at, &*self.scrub).await?;
         let then = past.only()?;
         self.check_stays_encrypted(&past.state, then, database)?;
-        let filter = self.parts.store.keys().decrypt_text(filter).await?;
+        let filter = self.store.keys().decrypt_text(filter).await?;
         let mut filter = parse(&filter, &then.meta.schema, &then.meta.zone())?;
         if then.meta.missing_keys_differ() {
             filter = Arc::new(Arc::unwrap_or_clone(filter).with_missing_keys_different());
@@ -158,7 +159,7 @@ impl RestoreService {
     /// Whether a collection has replaced the one with this id, and its keys mean the same rows. Generated
     /// keys don't, because each import counts anew.
     async fn has_keys_of(&self, meta: &CollectionMeta, id: CollectionId) -> Result<bool, Failure> {
-        let former = self.former_holders(meta).await?;
+        let former = self.window.former_holders(meta).await?;
         Ok(former.contains(&id) && !meta.schema.client_primary().auto_id)
     }
 
@@ -187,7 +188,7 @@ impl RestoreService {
                 format!("another collection got the name {collection} meanwhile: try again");
             return Err(Failure::new(Code::Conflict, problem));
         }
-        if let Some(other) = self.parts.catalog.snapshot().collection(then.meta.id)
+        if let Some(other) = self.catalog.snapshot().collection(then.meta.id)
             && !are_related(&then.meta, &now.meta)
             && !Box::pin(self.has_keys_of(&now.meta, other.id)).await?
         {
@@ -208,7 +209,7 @@ impl RestoreService {
             after: None,
             // An export has only the rows of its moment.
             at: present.state.ts,
-            ttl_before: now.meta.expired(|age| self.parts.clock.unix_ms_ago(age)),
+            ttl_before: now.meta.expired(|age| self.clock.unix_ms_ago(age)),
             one_per_namespace: false,
         };
         let had_expiry = fields.had_expiry(&now.meta);
@@ -228,14 +229,14 @@ impl RestoreService {
             fields,
             is_dry_run: true,
             throttle,
-            pool: CpuPool::with_budget(1, &self.parts.budget)
+            pool: CpuPool::with_budget(1, &self.budget)
                 .map_err(|e| Failure::internal(e.to_string()))?,
             counts: RestoredRows::default(),
             bytes: 0,
         };
         progress.enter("comparing rows");
         let partitions = self.pair_partitions(&work, &mut report).await?;
-        if is_dry_run || self.parts.store.is_local() {
+        if is_dry_run || self.store.is_local() {
             Box::pin(self.restore_shards(&mut work, &partitions)).await?;
         }
         let space = self.reserve_space_for_rows(work.bytes).await;
@@ -253,7 +254,7 @@ impl RestoreService {
     }
 
     async fn reserve_space_for_rows(&self, bytes: u64) -> Result<SpaceReservation, Failure> {
-        let reserved = self.parts.store.reserve_space_for_writes(bytes).await;
+        let reserved = self.store.reserve_space_for_writes(bytes).await;
         reserved.map_err(|failure| failure.within("the restore of the rows does not fit"))
     }
 
@@ -389,13 +390,13 @@ impl RestoreService {
         };
         for entry in &manifest.segments {
             if let Some(namespace) = namespace {
-                let bounds = self.parts.store.bounds(entry).await?;
+                let bounds = self.store.bounds(entry).await?;
                 if !namespace.overlaps(&bounds.pk_min, &bounds.pk_max) {
                     continue;
                 }
             }
             if partition.is_none_or(|partition| entry.partition == partition) {
-                let opened = open_any_size(&self.parts.store, pool, entry, &collection.meta);
+                let opened = open_any_size(&self.store, pool, entry, &collection.meta);
                 segments.push(opened.await?);
             }
         }
@@ -416,7 +417,7 @@ impl RestoreService {
             spec: Arc::new(spec),
             schema: Arc::clone(&meta.schema),
             bytes_max: Some(PAGE_BYTES),
-            budget: Arc::clone(&self.parts.budget),
+            budget: Arc::clone(&self.budget),
         };
         query.run(pool, segments.to_vec()).await
     }
@@ -475,7 +476,7 @@ impl RestoreService {
         let mut tries = 0;
         loop {
             tries += 1;
-            match self.parts.streams.write(request.clone()).await {
+            match self.streams.write(request.clone()).await {
                 Err(failure)
                     if matches!(failure.code, Code::RateLimited | Code::QuotaExceeded)
                         && tries < WRITE_TRIES_MAX =>

@@ -17,8 +17,8 @@ use holdfast_runtime::Shutdown;
 use holdfast_types::{Code, Failure};
 use tokio::time::{sleep, timeout};
 
-use super::is_name_of_state;
-use crate::{RestoreService, metrics, window::are_related};
+use super::Backups;
+use crate::{kept_names::is_name_of_state, metrics, window::are_related};
 
 /// Polling interval for the schedules, while there are any.
 const LOOK_PERIOD: Duration = Duration::from_secs(1);
@@ -27,7 +27,7 @@ const FAILURE_PAUSE: Duration = Duration::from_secs(10);
 /// Timeout for listing a backup location, which delays the other schedules.
 const LIST_MAX: Duration = Duration::from_secs(60);
 
-impl RestoreService {
+impl Backups {
     /// Starts the jobs that are due, until `shutdown`.
     pub async fn run_schedules(&self, shutdown: &Shutdown) {
         let mut measured = HashSet::new();
@@ -46,7 +46,7 @@ impl RestoreService {
     /// Advances all schedules, and waits until that is worthwhile again. `measured` has the names of
     /// those with metrics.
     async fn look_at_schedules(&self, measured: &mut HashSet<String>) -> Result<(), Failure> {
-        let (all, revision) = self.parts.catalog.schedules().await?;
+        let (all, revision) = self.catalog.schedules().await?;
         let names = all.iter().map(|it| it.schedule.name().to_owned()).collect();
         for read in &all {
             // The cause may have been repaired while no coordinator was running.
@@ -59,7 +59,7 @@ impl RestoreService {
             self.watched_backups.lock().remove(removed);
         }
         if all.is_empty() {
-            return self.parts.catalog.wait_for_schedules(revision).await;
+            return self.catalog.wait_for_schedules(revision).await;
         }
         let advancing: Vec<_> = all.iter().map(|it| self.advance_schedule(it)).collect();
         let advanced = join_all(advancing).await;
@@ -70,7 +70,7 @@ impl RestoreService {
     async fn advance_schedule(&self, read: &StoredSchedule) -> Result<(), Failure> {
         let schedule = &read.schedule;
         let mut status = read.status.clone();
-        let now_ms = self.parts.clock.unix_ms();
+        let now_ms = self.clock.unix_ms();
         metrics::schedule(schedule, &status, now_ms);
         for step in [
             &mut status.backup,
@@ -126,7 +126,6 @@ impl RestoreService {
             && status.backup.job.is_none()
             && status.backup.problem.is_some()
             && self
-                .parts
                 .catalog
                 .job(id)
                 .await?
@@ -181,7 +180,7 @@ impl RestoreService {
             let work = Work::Transition(Transition {
                 location: schedule.template.backup().location.clone(),
                 storage_class: tiering.class.clone(),
-                before_ms: self.parts.clock.unix_ms_ago(age),
+                before_ms: self.clock.unix_ms_ago(age),
                 moved: 0,
             });
             jobs.push(self.job_of(&mut status.transition, work, now_ms).await?);
@@ -189,10 +188,7 @@ impl RestoreService {
         if status == read.status {
             return Ok(());
         }
-        self.parts
-            .catalog
-            .advance_schedule(read, &status, &jobs)
-            .await
+        self.catalog.advance_schedule(read, &status, &jobs).await
     }
 
     /// Whether a restore, a wrong clock, a new collection or a new model has come after the newest backup
@@ -212,7 +208,7 @@ impl RestoreService {
         {
             return Ok(false);
         }
-        let catalog = &self.parts.catalog;
+        let catalog = &self.catalog;
         let revision = catalog.due_events().await?.last();
         let mut records = catalog.backup_records().await?;
         records.retain(|it| it.backup.location == *location);
@@ -227,7 +223,7 @@ impl RestoreService {
 
     /// The rows in the backup that a job has made.
     async fn rows_backed_up_by(&self, job: i64) -> Result<Option<u64>, Failure> {
-        let catalog = &self.parts.catalog;
+        let catalog = &self.catalog;
         let Some(job) = catalog.job(job).await? else {
             return Ok(None);
         };
@@ -299,7 +295,7 @@ impl RestoreService {
         work: Work,
         now_ms: u64,
     ) -> Result<Job, Failure> {
-        let id = self.parts.catalog.allocate_ids(1).await?;
+        let id = self.catalog.allocate_ids(1).await?;
         step.job = Some(id);
         step.started_ms = now_ms;
         Ok(Job::new(id, work, now_ms))
@@ -311,7 +307,7 @@ impl RestoreService {
         schedule: &Schedule,
         step: &mut ScheduleStep,
     ) -> Result<Option<bool>, Failure> {
-        let catalog = &self.parts.catalog;
+        let catalog = &self.catalog;
         let Some(id) = step.job else {
             return Ok(None);
         };

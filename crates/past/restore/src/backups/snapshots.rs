@@ -1,10 +1,5 @@
-//! Milvus-style snapshots: backups of one collection in the server's own store.
-//!
-//! The catalog has the name of a snapshot. Its backup is made before that is stored, and deleted
-//! after it is gone. Snapshots stay with the name when a collection is restored or replaced. Those of a
-//! dropped collection are dropped once it has left the recovery window, and no pin keeps them.
-
-use std::collections::BTreeSet;
+//! Creates and restores Milvus-style snapshots: backups of one collection in the server's own store.
+//! [`crate::Snapshots`] moves and removes them.
 
 use holdfast_backup::{
     Progress,
@@ -21,11 +16,7 @@ use holdfast_proto::backup::{
 };
 use holdfast_types::{Code, CollectionId, Failure};
 
-use super::{
-    restore::{Naming, Selected},
-    resume::note_branch,
-};
-use crate::RestoreService;
+use super::{Backups, publish::Naming, restore::Selected, resume::note_branch};
 
 /// Maximum number of snapshots of one collection.
 const SNAPSHOTS_MAX: usize = 1_000;
@@ -43,7 +34,7 @@ pub(super) fn check_not_of_snapshot(
     }
 }
 
-impl RestoreService {
+impl Backups {
     pub(super) async fn create_snapshot(
         &self,
         new: &NewSnapshot,
@@ -57,7 +48,7 @@ impl RestoreService {
             description,
         } = new.clone();
         let collection = CollectionId(collection);
-        let catalog = &self.parts.catalog;
+        let catalog = &self.catalog;
         let definitions = catalog.snapshot();
         check_name(NameOf::Snapshot, &name)?;
         let meta = definitions.require_collection(collection)?;
@@ -72,7 +63,7 @@ impl RestoreService {
             }
             _ => {}
         }
-        let _not_removed = self.snapshot_lock.read().await;
+        let _not_removed = self.snapshots.prevent_removal().await;
         let location = self.own_backups.place().await?;
         let backup = backup_of(id);
         // An earlier run of this task may have made the backup.
@@ -144,7 +135,6 @@ impl RestoreService {
         self.check_free(&to)?;
         let _not_given_up = self.branch_lock.read().await;
         let snapshot = self
-            .parts
             .catalog
             .collection_snapshot(CollectionId(collection), &name)
             .await?;
@@ -153,7 +143,7 @@ impl RestoreService {
         let backup = match location.read(&backup_of(snapshot.id)).await {
             Err(none)
                 if none.code == Code::InvalidArgument
-                    && self.parts.catalog.snapshot().topology().is_some() =>
+                    && self.catalog.snapshot().topology().is_some() =>
             {
                 return Err(Failure::new(
                     Code::Corrupt,
@@ -172,8 +162,11 @@ impl RestoreService {
         };
         // Pin the files until the restore ends, even if somebody drops the snapshot meanwhile.
         let files = location.files(collection).await?.into_iter();
-        let _pin = self.pins.objects(files.map(|file| file.path).collect());
-        let pinned = self.parts.clock.monotonic();
+        let _pin = self
+            .pinning
+            .pins
+            .objects(files.map(|file| file.path).collect());
+        let pinned = self.clock.monotonic();
         let points = self.points_after(backup.ts).await?;
         let selected = Selected { collection, to };
         let (mut meta, _) = self
@@ -206,136 +199,59 @@ impl RestoreService {
         claim: &Claim,
         report: &mut BackupReport,
     ) -> Result<(), Failure> {
-        let catalog = &self.parts.catalog;
+        let catalog = &self.catalog;
         let replaced = catalog.replaced_by(restored).await?.map(|meta| meta.id);
-        // A copy under another name is only a look at the past.
-        let brings_back = matches!(
-            &claim.job().work,
-            Work::Backup(
-                BackupTask::RestoreDropped(_)
-                    | BackupTask::RestoreAt(RestoreAt {
-                        to_database: None,
-                        to_collection: None,
-                        ..
-                    })
-                    | BackupTask::Restore(Restore {
-                        to_database: None,
-                        to_collection: None,
-                        ..
-                    }),
-                _
-            )
-        );
+        let brings_back = matches!(&claim.job().work, Work::Backup(task, _) if brings_back(task));
         let dropped = (brings_back && catalog.latest(source).await?.is_none()).then_some(source);
         for from in replaced.into_iter().chain(dropped) {
-            self.collect_snapshots(from).await?;
+            self.snapshots.collect_snapshots(from).await?;
             let snapshots = catalog.collection_snapshots(Some(from)).await?;
-            self.move_snapshots(snapshots, restored, report).await?;
+            self.snapshots
+                .move_snapshots(snapshots, restored, report)
+                .await?;
         }
         Ok(())
     }
+}
 
-    /// Gives a replacement the snapshots of the collection that it has replaced, unless it has them.
-    ///
-    /// # Errors
-    /// The metadata store fails.
-    pub async fn collect_snapshots(&self, replacement: CollectionId) -> Result<(), Failure> {
-        let catalog = &self.parts.catalog;
-        let snapshots = catalog.snapshots_left_behind(replacement).await?;
-        self.move_snapshots(snapshots, replacement, &mut BackupReport::default())
-            .await
-    }
+/// Whether a task brings its source back. A copy under another name is only a look at the past.
+fn brings_back(task: &BackupTask) -> bool {
+    matches!(
+        task,
+        BackupTask::RestoreDropped(_)
+            | BackupTask::RestoreAt(RestoreAt {
+                to_database: None,
+                to_collection: None,
+                ..
+            })
+            | BackupTask::Restore(Restore {
+                to_database: None,
+                to_collection: None,
+                ..
+            })
+    )
+}
 
-    /// Moves snapshots of one collection to another, and says so in the report.
-    pub(super) async fn move_snapshots(
-        &self,
-        snapshots: Vec<CollectionSnapshot>,
-        to: CollectionId,
-        report: &mut BackupReport,
-    ) -> Result<(), Failure> {
-        let Some(from) = snapshots.first().map(|it| it.collection) else {
-            return Ok(());
-        };
-        let catalog = &self.parts.catalog;
-        let _not_removed = self.snapshot_lock.read().await;
-        let definitions = catalog.snapshot();
-        let Some(meta) = definitions.collection(to) else {
-            return Ok(());
-        };
-        let name = &meta.name;
-        let count = snapshots.len();
-        let group = |id: CollectionId| definitions.topology().map(|it| &it.group_of_id(id.0).name);
-        if group(from) != group(to) {
-            report.notes.push(format!(
-                "{count} snapshots can't follow collection {name} into another group, and expire with the recovery window: to keep them, restore it in its own database too"
-            ));
-            return Ok(());
-        }
-        let mut names = Vec::new();
-        for snapshot in snapshots {
-            let moved = catalog.move_snapshot(from, &snapshot.name, to).await;
-            names.extend(moved.map_err(|failure| {
-                failure.within(format_args!(
-                    "collection {name} has its new state, but the previous one still has snapshot {}",
-                    snapshot.name
-                ))
-            })?);
-        }
-        report.notes.push(format!(
-            "collection {name} keeps its snapshots: {}",
-            names.join(", ")
-        ));
-        Ok(())
-    }
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-    /// Drops the snapshots of collections that can't be restored any more, and deletes the backups
-    /// that belong to no snapshot.
-    pub(crate) async fn remove_dropped_snapshots(&self) -> Result<(), Failure> {
-        let catalog = &self.parts.catalog;
-        // The snapshots that an interrupted replacement has left with a dropped collection must not go with it.
-        for replacement in catalog.replacements_lacking_snapshots().await? {
-            if catalog.snapshot().maintains_id(replacement) {
-                self.collect_snapshots(replacement).await?;
-            }
-        }
-        let Ok(_none_is_made) = self.snapshot_lock.try_write() else {
-            return Ok(());
+    #[test]
+    fn only_a_restore_in_place_inherits_the_snapshots_of_a_dropped_collection() {
+        let other = || Some("other".to_owned());
+        let restore = |to_database, to_collection| {
+            BackupTask::Restore(Restore {
+                to_database,
+                to_collection,
+                ..Restore::default()
+            })
         };
-        let Some(location) = self.own_backups.used_place().await? else {
-            return Ok(());
-        };
-        let (backups, _) = location.names().await?;
-        let mut snapshots = catalog.collection_snapshots(None).await?;
-        let definitions = catalog.snapshot();
-        let now_ms = self.wall_clock().unix_ms();
-        let mut dropped = BTreeSet::new();
-        for &CollectionSnapshot { collection, .. } in &snapshots {
-            // The definitions of this process may be behind.
-            if definitions.collection(collection).is_none()
-                && definitions.maintains_id(collection)
-                && catalog.latest(collection).await?.is_none()
-            {
-                dropped.insert(collection);
-            }
-        }
-        let expired = Box::pin(self.expired_drops(dropped)).await?;
-        let is_orphan = |found: &mut CollectionSnapshot| {
-            expired.contains(&found.collection) && found.pins_at(now_ms).next().is_none()
-        };
-        let orphans: Vec<_> = snapshots.extract_if(.., is_orphan).collect();
-        for CollectionSnapshot {
-            collection, name, ..
-        } in orphans
-        {
-            catalog.drop_snapshot(collection, &name, now_ms).await?;
-            tracing::warn!(%collection, snapshot = name, "a snapshot was dropped, because its collection was dropped and has left the recovery window");
-        }
-        for backup in backups {
-            if snapshot_of(&backup).is_some_and(|id| snapshots.iter().all(|kept| kept.id != id)) {
-                location.delete(&backup, &Progress::new(None)).await?;
-                tracing::info!(backup, "the backup of a dropped snapshot was deleted");
-            }
-        }
-        Ok(())
+        assert!(brings_back(&restore(None, None)));
+        assert!(!brings_back(&restore(other(), None)));
+        assert!(!brings_back(&restore(None, other())));
+        assert!(brings_back(&BackupTask::RestoreAt(RestoreAt::default())));
+        assert!(!brings_back(&BackupTask::RestoreSnapshot(
+            RestoreSnapshot::default()
+        )));
     }
 }

@@ -9,9 +9,9 @@ use holdfast_proto::backup::{
 };
 use holdfast_types::{CollectionId, DatabaseId, Failure, Timestamp};
 
-use crate::RestoreService;
+use super::Backups;
 
-impl RestoreService {
+impl Backups {
     /// See [`holdfast_node_api::Coordinator::sources_of_task`].
     ///
     /// # Errors
@@ -25,7 +25,7 @@ impl RestoreService {
                 return self.sources_of_snapshot(restore).await;
             }
             let ids = self.source_ids(task).await?;
-            let today = self.parts.catalog.snapshot();
+            let today = self.catalog.snapshot();
             let name = |id| {
                 today
                     .database_by_id(id)
@@ -63,14 +63,17 @@ impl RestoreService {
                     return Ok(found.map(|id| vec![id]));
                 }
             },
-            BackupTask::UndoDelete(it) => return self.databases_during(it).await.map(Some),
+            BackupTask::UndoDelete(it) => return self.window.databases_during(it).await.map(Some),
             BackupTask::RestoreDropped(it) => {
                 return Ok(Some(match (it.required_scope()?.names(), &it.partition) {
                     ((database, Some(collection)), Some(partition)) => vec![
-                        self.database_of_partition(database, collection, partition)
+                        self.window
+                            .database_of_partition(database, collection, partition)
                             .await?,
                     ],
-                    ((database, only), _) => self.databases_of_dropped(database, only).await?,
+                    ((database, only), _) => {
+                        self.window.databases_of_dropped(database, only).await?
+                    }
                 }));
             }
             BackupTask::Restore(Restore {
@@ -91,7 +94,7 @@ impl RestoreService {
             _ => return Ok(None),
         };
         Ok(Some(match at.map(Timestamp) {
-            Some(at) => vec![self.database_at(database, collection, at).await?],
+            Some(at) => vec![self.window.database_at(database, collection, at).await?],
             None => Vec::new(),
         }))
     }
@@ -108,7 +111,7 @@ impl RestoreService {
             .await?
             .read(&backup.name)
             .await?;
-        let snapshot = self.parts.catalog.snapshot();
+        let snapshot = self.catalog.snapshot();
         let today = snapshot.database(name)?;
         let mut named = backup.databases.iter().filter(|it| it.name == name);
         Ok(named
@@ -120,7 +123,6 @@ impl RestoreService {
     /// database comes back with its snapshots but a new id.
     async fn sources_of_snapshot(&self, restore: &RestoreSnapshot) -> Result<Vec<String>, Failure> {
         let found = self
-            .parts
             .catalog
             .collection_snapshot(CollectionId(restore.collection), &restore.name);
         let Some(snapshot) = found.await? else {

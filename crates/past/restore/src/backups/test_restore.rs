@@ -12,7 +12,7 @@
 use holdfast_backup::{BackedUpCollection, Backup, Location, Progress};
 use holdfast_jobs::Claim;
 use holdfast_meta::{
-    CollectionMeta, DatabaseMeta, LoadSpec,
+    CollectionMeta, LoadSpec,
     keyring::is_cipher_property,
     property::{TTL, TTL_FIELD},
 };
@@ -20,28 +20,18 @@ use holdfast_node_api::coordinator::CollectionName;
 use holdfast_proto::backup::{BackupName, BackupReport};
 use holdfast_types::{Code, Failure, Timestamp};
 
-use super::{kept_names::name_of_state, restore::Selected, users_of};
-use crate::RestoreService;
+use super::{Backups, restore::Selected, users_of};
+use crate::{
+    kept_names::name_of_state,
+    test_database::{DATABASE, is_test_database, mark},
+};
 
-/// The database in which test restores run.
-const DATABASE: &str = "holdfast_trial_restore";
 /// How many times a comparison restarts because nodes have replaced what they serve.
 const TRIES_MAX: u32 = 10;
 /// A limit for the generated keys of a backup that is below every id, and so moves none.
 const NO_KEYS: i64 = i64::MIN;
 
-/// Returns the property that marks the test restore database, in case a user's database has the
-/// same name.
-fn mark() -> (String, String) {
-    ("holdfast.trial_restore".to_owned(), "true".to_owned())
-}
-
-/// Whether this is the database of test restores.
-pub(super) fn is_test_database(database: &DatabaseMeta) -> bool {
-    database.name == DATABASE && database.properties.contains(&mark())
-}
-
-impl RestoreService {
+impl Backups {
     /// Reads a whole backup, and then does a test restore of each collection.
     pub(super) async fn verify_by_restore(
         &self,
@@ -58,7 +48,7 @@ impl RestoreService {
         self.drop_test_database().await?;
         let location = self.open_location(&name.location).await?;
         let mut backup = location.read(&name.name).await?;
-        backup.rename_root_keys(&self.parts.catalog).await?;
+        backup.rename_root_keys(&self.catalog).await?;
         let hold = self.hold_backup(&location, &backup, claim).await;
         let tried = self.try_collections(&location, &backup, progress).await;
         if let Some(hold) = hold {
@@ -69,7 +59,7 @@ impl RestoreService {
         report.damage.extend(try_users(&backup).await);
         // A backup in the server's own store is restored only with the keyrings of the catalog.
         if report.damage.is_empty() && !location.is_own() {
-            match backup.check_root_keys(&self.parts.catalog).await {
+            match backup.check_root_keys(&self.catalog).await {
                 Err(locked) if locked.code == Code::Locked => report.damage.push(locked.message),
                 checked => checked?,
             }
@@ -93,7 +83,7 @@ impl RestoreService {
 
     /// Drops the collections that a test restore has left behind.
     pub(super) async fn drop_test_database(&self) -> Result<(), Failure> {
-        let snapshot = self.parts.catalog.snapshot();
+        let snapshot = self.catalog.snapshot();
         if !snapshot
             .database(DATABASE)
             .is_ok_and(|found| is_test_database(found))
@@ -101,14 +91,15 @@ impl RestoreService {
             return Ok(());
         }
         self.drop_tried_collections().await?;
-        self.parts.catalog.drop_database(DATABASE).await.map(drop)
+        self.catalog.drop_database(DATABASE).await.map(drop)
     }
 
     async fn drop_tried_collections(&self) -> Result<(), Failure> {
-        let catalog = &self.parts.catalog;
+        let catalog = &self.catalog;
         for meta in catalog.snapshot().collections_of(DATABASE)? {
             catalog.drop_aliases(DATABASE, meta.id).await?;
-            self.coordinator()?
+            self.coordinator
+                .get()?
                 .drop_collection(&in_test_database(&meta.name))
                 .await?;
         }
@@ -122,7 +113,7 @@ impl RestoreService {
         backup: &Backup,
         progress: &Progress,
     ) -> Result<Vec<String>, Failure> {
-        let catalog = &self.parts.catalog;
+        let catalog = &self.catalog;
         let mut differences = Vec::new();
         let mut created = None;
         // The rows keep their timestamps, and are read at that of the backup.
@@ -137,7 +128,7 @@ impl RestoreService {
         for collection in all {
             let tried = Box::pin(async {
                 location
-                    .check_keys(backup, collection, self.parts.store.keys())
+                    .check_keys(backup, collection, self.store.keys())
                     .await?;
                 let _space = self.reserve_space_for(location, collection.bytes).await?;
                 let wanted = test_database_properties(backup, collection);
@@ -234,7 +225,7 @@ impl RestoreService {
 
     /// An alias of `backed_up` that does not lead clients to `restored`.
     fn wrong_alias(&self, backed_up: &CollectionMeta, restored: &CollectionMeta) -> Option<String> {
-        let snapshot = self.parts.catalog.snapshot();
+        let snapshot = self.catalog.snapshot();
         let leads_there = |alias: &&String| {
             let found = snapshot.resolve(DATABASE, alias);
             found.is_ok_and(|found| found.id == restored.id)

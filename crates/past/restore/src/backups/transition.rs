@@ -7,10 +7,10 @@ use holdfast_jobs::Claim;
 use holdfast_meta::{Transition, Work};
 use holdfast_types::Failure;
 
-use crate::locations::may_block;
-use crate::{RestoreService, jobs::save_progress};
+use super::Backups;
+use crate::{backups::save_progress, locations::may_block};
 
-impl RestoreService {
+impl Backups {
     /// Moves the objects of old backups to a cheaper storage class. A retry starts over, and skips
     /// the objects that were already moved.
     pub(crate) async fn run_transition(
@@ -18,7 +18,7 @@ impl RestoreService {
         transition: &Transition,
         claim: &Claim,
     ) -> Result<(), Failure> {
-        let locations = Arc::clone(&self.parts.locations);
+        let locations = Arc::clone(&self.locations);
         let it = transition.clone();
         let class =
             may_block(move || locations.storage_class(&it.location, &it.storage_class)).await?;

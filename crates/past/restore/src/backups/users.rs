@@ -4,15 +4,15 @@ use holdfast_access::{Access, access::Export};
 use holdfast_backup::{BackedUpUsers, Backup};
 use holdfast_types::{Code, Failure, backup::Logins};
 
-use crate::RestoreService;
+use super::Backups;
 
-impl RestoreService {
+impl Backups {
     /// Returns whether logins are required and, if `with_users` is set, the exported users.
     pub(super) async fn users_now(
         &self,
         with_users: bool,
     ) -> Result<(Logins, Option<BackedUpUsers>), Failure> {
-        let access = &self.parts.access;
+        let access = &self.access;
         let logins = if access.had_logins() {
             Logins::On
         } else {

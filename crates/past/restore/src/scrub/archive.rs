@@ -96,7 +96,7 @@ impl Pass<'_> {
         }
         // The copies may have records that were purged here.
         if has_written && !target.is_second {
-            unless_damaged(Box::pin(self.service.sweep_again(channel)).await)?;
+            unless_damaged(Box::pin(self.scrub.space.sweep_again(channel)).await)?;
         }
         Ok(())
     }
@@ -106,7 +106,7 @@ impl Pass<'_> {
         &self,
         imported: &mut Vec<ObjectInfo>,
     ) -> Result<(), Failure> {
-        let snapshot = self.service.parts.catalog.snapshot();
+        let snapshot = self.scrub.catalog.snapshot();
         let metas = snapshot
             .collections_with_hidden()
             .filter(|meta| self.covers(meta.id));
@@ -136,7 +136,7 @@ impl Pass<'_> {
             channel: channel.0,
             collection: 0,
         };
-        let asking = self.service.parts.streams.channel_positions(&request);
+        let asking = self.scrub.streams.channel_positions(&request);
         let positions = timeout(ARRIVAL_MAX, asking).await.map_err(|_| {
             let problem = format!("the owner of channel {channel} does not answer");
             Failure::new(Code::Unavailable, problem)
@@ -177,8 +177,7 @@ impl Pass<'_> {
         }
         // Only the owner of the channel can tell that the last files are gone.
         let asking = self
-            .service
-            .parts
+            .scrub
             .streams
             .point_of_channel(channel, Timestamp::ZERO);
         let end = timeout(ARRIVAL_MAX, asking)
@@ -221,8 +220,8 @@ impl Pass<'_> {
         let listing = target.history.list().await?;
         let mut base = listing.oldest_base();
         if !target.is_second {
-            let window = self.service.parts.recovery.window;
-            let begin = self.service.start_of_window(window);
+            let window = self.scrub.recovery.window;
+            let begin = self.scrub.window.start_of_window(window);
             let earlier = listing
                 .bases()
                 .filter(|it| it.kind == Kind::Base(None) && it.ts <= begin);

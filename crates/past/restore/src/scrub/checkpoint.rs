@@ -9,8 +9,7 @@ use holdfast_meta::{Txn, envelope, keys};
 use holdfast_storage::{ObjectPath, archive::ArchivedFile};
 use holdfast_types::{ChannelId, Failure, Lsn};
 
-use super::{Pass, pass::Target};
-use crate::RestoreService;
+use super::{Pass, Scrub, pass::Target};
 
 /// Interval between checkpoints. At most this much work is repeated after a restart.
 const SAVE_EVERY: Duration = Duration::from_secs(5);
@@ -91,13 +90,13 @@ impl Target {
     }
 }
 
-impl RestoreService {
+impl Scrub {
     /// The checkpoint of an interrupted pass. With a damaged one, the pass starts over.
     pub(super) async fn read_checkpoint(&self) -> Result<Option<Checkpoint>, Failure> {
-        let stored = self.parts.manifests.meta().get(keys::SCRUBBING).await?;
+        let stored = self.manifests.meta().get(keys::SCRUBBING).await?;
         let payload = stored.and_then(|it| envelope::open(&it.key, &it.value).ok());
         let found = payload.and_then(|it| Checkpoint::decode(&it));
-        Ok(found.filter(|it| it.began_ms <= self.parts.clock.unix_ms()))
+        Ok(found.filter(|it| it.began_ms <= self.clock.unix_ms()))
     }
 
     /// Stores the checkpoint of the running pass. `None` records that no pass is unfinished.
@@ -109,7 +108,7 @@ impl RestoreService {
             ),
             None => Txn::new().delete(keys::SCRUBBING),
         };
-        if let Err(error) = self.parts.manifests.meta().txn(txn).await {
+        if let Err(error) = self.manifests.meta().txn(txn).await {
             tracing::debug!(%error, "the checkpoint of a scrub could not be stored");
         }
     }
@@ -124,7 +123,7 @@ impl Pass<'_> {
 
     /// Notes that an object and all before it were read.
     pub(super) async fn advance(&self, span: &Span, reads_again: bool) {
-        let now = self.service.parts.clock.monotonic();
+        let now = self.scrub.clock.monotonic();
         let pause =
             (self.parts.as_ref()).map_or(SAVE_EVERY, |it| it.options.interval.min(SAVE_EVERY));
         let due = self
@@ -139,7 +138,7 @@ impl Pass<'_> {
                 })
             });
         if due.is_some() {
-            self.service.store_checkpoint(due.as_ref()).await;
+            self.scrub.store_checkpoint(due.as_ref()).await;
         }
     }
 }

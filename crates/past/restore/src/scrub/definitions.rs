@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use holdfast_meta::Range;
-use holdfast_node_api::coordinator::ScrubRequest;
-use holdfast_storage::salvage::Salvages;
 use holdfast_storage::{
     Mirror,
     history::{Entry, Kind},
     mirror::Position,
+    salvage::Salvages,
 };
 use holdfast_types::{Code, Failure, shell::operand};
 use tokio::time::{Instant, sleep};
@@ -17,24 +16,9 @@ use super::{
     Pass,
     pass::{ARRIVAL_MAX, POLL, Target},
 };
-use crate::RestoreService;
 
 /// The report's text for an object that was repaired from its second copy in the same store.
 const FROM_COPY: &str = "replaced by its second copy";
-
-impl RestoreService {
-    /// Reports a missing oldest base without waiting for the next scrub, and puts it back if automatic
-    /// repairs are on.
-    pub(crate) async fn repair_oldest_base(&self) {
-        let request = ScrubRequest {
-            repairs: self.repairs_by_itself(),
-            ..ScrubRequest::default()
-        };
-        if let Err(error) = Pass::new(self, request).scrub_oldest_base().await {
-            tracing::warn!(%error, "the oldest base of the history could not be checked");
-        }
-    }
-}
 
 impl Pass<'_> {
     pub(super) async fn scrub_mirror(&self, target: &Target) -> Result<(), Failure> {
@@ -53,7 +37,7 @@ impl Pass<'_> {
 
     /// Returns the timeline of the mirror, and all metadata.
     pub(super) async fn present_definitions(&self) -> Result<(u64, Range), Failure> {
-        let meta = self.service.parts.manifests.meta();
+        let meta = self.scrub.manifests.meta();
         Ok((Position::of(meta).await?.timeline, meta.range("").await?))
     }
 
@@ -78,7 +62,7 @@ impl Pass<'_> {
 
     pub(super) async fn scrub_own_backups(&self) -> Result<(), Failure> {
         let repairs = self.request.repairs;
-        let Some(place) = self.service.own_backups.used_place().await? else {
+        let Some(place) = self.scrub.own_backups.used_place().await? else {
             return Ok(());
         };
         for (name, problem) in place.compare_with_copies(repairs).await? {
@@ -119,7 +103,7 @@ impl Pass<'_> {
 
     /// Reports a missing oldest base, and restores it if this pass repairs. Skips the second
     /// bucket, where the inventory would not show what else of that time was lost.
-    async fn scrub_oldest_base(&self) -> Result<(), Failure> {
+    pub(super) async fn scrub_oldest_base(&self) -> Result<(), Failure> {
         let history = &self.first.history;
         if let Some(entry) = history.missing_base().await? {
             let name = entry.name(history.timeline().await?.number);
@@ -141,7 +125,7 @@ impl Pass<'_> {
     async fn scrub_beginning(&self) -> Result<(), Failure> {
         let history = &self.first.history;
         let Some(due) = history
-            .lost_since(self.service.first_wanted_moment())
+            .lost_since(self.scrub.window.first_wanted_moment())
             .await?
         else {
             return Ok(());
@@ -152,7 +136,7 @@ impl Pass<'_> {
                  need of it at a standby site, or at a server that is bootstrapped from a copy of the second bucket; \
                  then accept the loss with `holdfast store trim --keep {}s`",
                 due.to_utc(),
-                self.service.parts.recovery.window.as_secs()
+                self.scrub.recovery.window.as_secs()
             );
             self.note_other(&self.first, "history/".to_owned(), problem, None)
                 .await;
@@ -188,7 +172,7 @@ impl Pass<'_> {
 
     /// Gives the changes of definitions that were made so far the time to reach a store.
     async fn wait_for_changes(&self, target: &Target) -> Result<(), Failure> {
-        self.service.parts.catalog.at_rest(|| ()).await;
+        self.scrub.catalog.at_rest(|| ()).await;
         let began = Instant::now();
         while began.elapsed() < ARRIVAL_MAX {
             sleep(POLL).await;

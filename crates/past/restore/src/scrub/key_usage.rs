@@ -10,14 +10,8 @@ use holdfast_storage::{Digest, ObjectInfo, paths::ObjectName};
 use holdfast_types::{Code, DatabaseId, Failure};
 use tokio::time::timeout;
 
-use super::{
-    Pass,
-    needed::Checklist,
-    pass::ARRIVAL_MAX,
-    sources::{LOCATIONS_MAX, remembered_locations},
-    used_locations,
-};
-use crate::RestoreService;
+use super::{Pass, Scrub, needed::Checklist, pass::ARRIVAL_MAX};
+use crate::locations::{LOCATIONS_MAX, remembered_locations, used_locations};
 
 /// Files and bytes by database, key and place.
 #[derive(Default)]
@@ -67,7 +61,7 @@ fn usage(root_key: RootKey, needed_by: String) -> RootKeyUsage {
     }
 }
 
-impl RestoreService {
+impl Scrub {
     /// See [`holdfast_node_api::Coordinator::key_usage`].
     ///
     /// # Errors
@@ -81,8 +75,8 @@ impl RestoreService {
         };
 
         let mut live = HashSet::new();
-        for meta in Vec::from_iter(self.parts.catalog.snapshot().collections().cloned()) {
-            let manifests = self.coordinator()?.manifests_of(&meta).await;
+        for meta in Vec::from_iter(self.catalog.snapshot().collections().cloned()) {
+            let manifests = self.coordinator.get()?.manifests_of(&meta).await;
             for object in manifests.iter().flatten().flat_map(|it| it.objects()) {
                 if live.insert((meta.database, object.path.clone())) {
                     counts.add(meta.database, object, "collections");
@@ -91,7 +85,7 @@ impl RestoreService {
             note(&pass.name_of(meta.id), manifests.map(drop));
         }
 
-        let known = self.retention().await?;
+        let known = self.window.retention().await?;
         let mut window = Checklist::default();
         let mut second = Checklist::default();
         note(
@@ -105,7 +99,7 @@ impl RestoreService {
             Ok(())
         };
         note("second bucket", Box::pin(listing).await);
-        let snapshot = self.parts.catalog.snapshot();
+        let snapshot = self.catalog.snapshot();
         for (place, needs, counted) in [
             ("recovery window", window, live),
             ("second bucket", second, HashSet::new()),
@@ -159,14 +153,14 @@ impl RestoreService {
                 snapshot.database_by_id(database),
                 snapshot.keyrings().of(database),
             ) {
-                for root_key in self.parts.catalog.root_keys_of(keyring).await {
+                for root_key in self.catalog.root_keys_of(keyring).await {
                     let needed_by = format!("a dropped database in the {place}");
                     root_keys.push(usage(root_key, needed_by));
                 }
             }
         }
-        let used = used_locations(&self.parts.catalog, self.parts.manifests.meta()).await?;
-        let remembered = remembered_locations(self.parts.manifests.meta()).await?;
+        let used = used_locations(&self.catalog, self.manifests.meta()).await?;
+        let remembered = remembered_locations(self.manifests.meta()).await?;
         if remembered.len() >= LOCATIONS_MAX {
             let forgotten = format!("only the last {LOCATIONS_MAX} locations are remembered");
             note("earlier backups", Err(Failure::invalid(forgotten)));
@@ -222,7 +216,7 @@ impl RestoreService {
             };
             let mut needed = BTreeSet::new();
             for keyring in backup.decoded_keyrings()? {
-                needed.extend(self.parts.catalog.root_keys_of(&keyring).await);
+                needed.extend(self.catalog.root_keys_of(&keyring).await);
             }
             for root_key in needed {
                 by_key.entry(root_key).or_default().push(name.clone());
@@ -257,7 +251,7 @@ impl RestoreService {
         seen: &mut HashSet<(DatabaseId, Digest)>,
         counts: &mut Counts,
     ) -> Result<(), Failure> {
-        let snapshot = self.parts.catalog.snapshot();
+        let snapshot = self.catalog.snapshot();
         for collection in &backup.collections {
             let Ok(database) = snapshot.database(backup.database_of(collection)) else {
                 continue;

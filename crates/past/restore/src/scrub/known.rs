@@ -7,25 +7,23 @@ use futures::future::try_join_all;
 use holdfast_node_api::coordinator::{ScrubFinding, ScrubReport, ScrubRequest};
 use holdfast_types::{Code, Failure};
 
-use super::Pass;
-use crate::RestoreService;
+use super::{Pass, Scrub};
 
-impl RestoreService {
+impl Scrub {
     /// Reports the damage that is known. Lists the files of all collections first, unless a pass
     /// that began within `age_max` has done so. With a new listing, it also checks the mirror and the archive.
     pub(super) async fn known_damage(&self, age_max: Duration) -> Result<ScrubReport, Failure> {
-        let scrubber = &self.scrubber;
-        let Some(parts) = scrubber.parts.lock().clone() else {
+        let Some(parts) = self.started.lock().clone() else {
             let problem = "the coordinator is starting or stopping";
             return Err(Failure::new(Code::Unavailable, problem));
         };
-        let clock = &self.parts.clock;
+        let clock = &self.clock;
         let since = clock.monotonic().saturating_sub(age_max);
-        let is_outdated = || scrubber.listed.lock().is_none_or(|began| began < since);
+        let is_outdated = || self.listed.lock().is_none_or(|began| began < since);
         let mut unchecked = Vec::new();
         let mut for_start = Vec::new();
         if is_outdated() {
-            let _turn = scrubber.listing.lock().await;
+            let _turn = self.listing.lock().await;
             if is_outdated() {
                 let request = ScrubRequest {
                     only_live: true,
@@ -48,13 +46,13 @@ impl RestoreService {
         let mut findings = parts.findings.in_store();
         findings.append(&mut for_start);
         findings.retain(|it| seen.insert(it.collections.clone()));
-        let listed = *scrubber.listed.lock();
+        let listed = *self.listed.lock();
         let listed_ago = listed.map(|began| clock.monotonic().saturating_sub(began));
         Ok(ScrubReport {
             findings,
             unchecked,
             listed_ms: listed_ago.map_or(0, |ago| clock.unix_ms_ago(ago)),
-            verified_ms: scrubber.clean_ms.load(Relaxed),
+            verified_ms: self.clean_ms.load(Relaxed),
             ..ScrubReport::default()
         })
     }
@@ -65,7 +63,7 @@ impl RestoreService {
         let pass = Pass::new(self, ScrubRequest::default());
         let (timeline, present) = pass.present_definitions().await?;
         let mut damaged = pass.check_mirror(&pass.first, timeline, &present).await?;
-        let channels = self.parts.channels.now().into_iter();
+        let channels = self.channels.now().into_iter();
         let checks = Vec::from_iter(channels.map(|it| pass.check_unflushed(it)));
         damaged.extend(try_join_all(checks).await?.into_iter().flatten());
         let findings = damaged.into_iter().map(|(object, problem)| ScrubFinding {

@@ -70,7 +70,7 @@ impl Pass<'_> {
                     .await?,
             );
         }
-        let snapshot = self.service.parts.catalog.snapshot();
+        let snapshot = self.scrub.catalog.snapshot();
         let is_live = |id| {
             snapshot
                 .collection(id)
@@ -126,14 +126,14 @@ impl Pass<'_> {
             self.add_retained(target, imported, &mut needs).await?;
         } else if !self.request.only_live {
             self.add_own_backups(&mut needs).await?;
-            let kept = self.service.restorable_retention().await?;
+            let kept = self.scrub.window.restorable_retention().await?;
             self.add_window(&kept, imported, &mut needs).await?;
         }
         Ok(needs)
     }
 
     pub(super) fn name_of(&self, id: CollectionId) -> String {
-        let snapshot = self.service.parts.catalog.snapshot();
+        let snapshot = self.scrub.catalog.snapshot();
         let named = snapshot.collection(id).and_then(|meta| {
             Some(format!(
                 "collection {}.{}",
@@ -195,7 +195,7 @@ impl Pass<'_> {
                 firsts.own.insert(id, listing.purged(id));
             }
         }
-        let snapshot = self.service.parts.catalog.snapshot();
+        let snapshot = self.scrub.catalog.snapshot();
         let mut imported = Vec::from_iter(imported);
         imported.retain(|it| snapshot.collection(it.path.name().collection()).is_some());
         self.add_past(target, &listing, firsts, imported, needs)
@@ -256,16 +256,16 @@ impl Pass<'_> {
         id: CollectionId,
         window: std::time::Duration,
     ) -> Result<Timestamp, Failure> {
-        let snapshot = self.service.parts.catalog.snapshot();
+        let snapshot = self.scrub.catalog.snapshot();
         let lost = snapshot.topology().map(|it| it.lost_until(id));
         let subject = Subject::Collection(id);
         let mut since = lost.unwrap_or_default();
         for ts in Vec::from_iter(listing.changes(subject, Timestamp::ZERO)) {
             let before = unless_damaged(self.first.history.definition_before(subject, ts).await)?;
             if let Some(Some(Definition::Collection(meta))) = before
-                && self.service.window_of(&meta) < window
+                && self.scrub.window.window_of(&meta) < window
             {
-                let shorter_ms = self.service.window_of(&meta).as_millis() as u64;
+                let shorter_ms = self.scrub.window.window_of(&meta).as_millis() as u64;
                 since = since.max(Timestamp::from_unix_ms(
                     ts.unix_ms().saturating_sub(shorter_ms),
                 ));
@@ -275,7 +275,7 @@ impl Pass<'_> {
     }
 
     async fn add_own_backups(&self, needs: &mut Checklist) -> Result<(), Failure> {
-        let Some(place) = self.service.own_backups.used_place().await? else {
+        let Some(place) = self.scrub.own_backups.used_place().await? else {
             return Ok(());
         };
         for name in place.names().await?.0 {

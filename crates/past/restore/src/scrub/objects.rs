@@ -11,7 +11,7 @@ use holdfast_storage::{
     CommitError, ObjectInfo, ObjectPath, StorageError, imported::was_left_out, paths::ObjectName,
     store::ListedObject,
 };
-use holdfast_types::{Code, Coded, Failure, ShardId};
+use holdfast_types::{Code, Coded, Failure, ShardId, Timestamp};
 use tokio::time::sleep;
 
 use super::{
@@ -43,8 +43,7 @@ impl Pass<'_> {
         let mut listed = Listed::new();
         if !target.is_second && self.request.collections.is_empty() && !needs.objects.is_empty() {
             listed = target.store.list_all().await?;
-            self.service
-                .scrubber
+            self.scrub
                 .verified
                 .lock()
                 .retain(|path, _| listed.contains_key(path));
@@ -143,8 +142,7 @@ impl Pass<'_> {
             self.skipped.fetch_add(1, Relaxed);
         } else {
             self.read(target, object).await?;
-            self.service
-                .scrubber
+            self.scrub
                 .verified
                 .lock()
                 .insert(found.path, found.modified_ms);
@@ -159,11 +157,11 @@ impl Pass<'_> {
 
     /// Whether a quick pass relies on an earlier one for this object.
     fn may_skip(&self, object: &ObjectInfo, found: &ListedObject) -> bool {
-        let scrubber = &self.service.scrubber;
-        let verified_ms = scrubber.verified.lock().get(&object.path).copied();
+        let scrub = self.scrub;
+        let verified_ms = scrub.verified.lock().get(&object.path).copied();
         let is_unchanged = match verified_ms {
             Some(ms) => found.modified_ms <= ms,
-            None => !self.reads_new || found.modified_ms < scrubber.clean_ms.load(Relaxed),
+            None => !self.reads_new || found.modified_ms < scrub.clean_ms.load(Relaxed),
         };
         let spend = |left: u64| left.checked_sub(object.size.max(REQUEST_BYTES));
         self.request.only_live
@@ -240,7 +238,7 @@ impl Pass<'_> {
     /// Has a lost index rebuilt, by removing it from the manifests of `shards`. Returns false if
     /// this site may not change some of them: a standby site waits for its primary.
     async fn rebuild_index(&self, shards: &[ShardId], index: &ObjectPath) -> Result<bool, Failure> {
-        let snapshot = self.service.parts.catalog.snapshot();
+        let snapshot = self.scrub.catalog.snapshot();
         let mut is_done = true;
         for shard in shards {
             if snapshot.maintains_id(shard.collection) {
@@ -258,8 +256,8 @@ impl Pass<'_> {
         shard: ShardId,
         index: &ObjectPath,
     ) -> Result<(), Failure> {
-        let now = self.service.wall_clock();
-        let removing = self.service.parts.manifests.update(shard, |current| {
+        let now = Timestamp::from_unix_ms(self.scrub.clock.unix_ms());
+        let removing = self.scrub.manifests.update(shard, |current| {
             let current = current.filter(|it| it.paths().any(|path| path == index));
             let mut next = current.map(|it| it.next(now));
             for segment in next.iter_mut().flat_map(|it| &mut it.segments) {
@@ -268,8 +266,9 @@ impl Pass<'_> {
             Ok::<_, CommitError>(next)
         });
         removing.await?;
-        self.service
-            .coordinator()?
+        self.scrub
+            .coordinator
+            .get()?
             .announce_segments(shard.collection);
         Ok(())
     }

@@ -21,9 +21,8 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::ScrubOptions;
-use super::{Findings, ScrubComponents, checkpoint::Checkpoint};
-use crate::{RestoreService, STORE_WAIT};
+use super::{Findings, Scrub, ScrubComponents, ScrubOptions, checkpoint::Checkpoint};
+use crate::STORE_WAIT;
 
 /// Number of objects that are read concurrently.
 pub(super) const READS: usize = 8;
@@ -45,7 +44,7 @@ pub(super) struct Target {
 
 /// A scrub in progress.
 pub(crate) struct Pass<'s> {
-    pub(super) service: &'s RestoreService,
+    pub(super) scrub: &'s Scrub,
     pub(super) request: ScrubRequest,
     pub(super) parts: Option<Arc<ScrubComponents>>,
     pub(super) known: Findings,
@@ -67,12 +66,12 @@ pub(crate) struct Pass<'s> {
     pub(super) report: Mutex<ScrubReport>,
 }
 
-impl RestoreService {
+impl Scrub {
     /// Scrubs at once. Returns when the nodes serve what was repaired.
     ///
     /// # Errors
     /// A backup location of the request can't be opened.
-    pub async fn scrub(&self, request: &ScrubRequest) -> Result<ScrubReport, Failure> {
+    pub async fn run(&self, request: &ScrubRequest) -> Result<ScrubReport, Failure> {
         if let Some(ms) = request.listed_within_ms {
             return self.known_damage(Duration::from_millis(ms)).await;
         }
@@ -83,16 +82,7 @@ impl RestoreService {
         // Only an operator's scrub overrides the setting.
         request.repairs &= !request.only_live || self.repairs_by_itself();
         let mut report = Pass::new(self, request).run().await;
-        let ids = |is_repaired: bool| -> BTreeSet<i64> {
-            let found = report
-                .findings
-                .iter()
-                .filter(|it| it.repair.is_some() == is_repaired);
-            found
-                .flat_map(|it| it.collections.iter().copied())
-                .collect()
-        };
-        let repaired = &ids(true) - &ids(false);
+        let repaired = fully_repaired(&report.findings);
         let serving = async {
             for id in repaired {
                 while self.is_refused(CollectionId(id)).await {
@@ -109,16 +99,15 @@ impl RestoreService {
     }
 
     pub(super) fn repairs_by_itself(&self) -> bool {
-        self.scrubber
-            .parts
+        self.started
             .lock()
             .as_ref()
             .is_none_or(|parts| parts.options.repair)
     }
 
     async fn is_refused(&self, id: CollectionId) -> bool {
-        let flushed = self.parts.queries.progress(id).await.err();
-        let fresh = self.parts.streams.fresh_segments(id.into()).await.err();
+        let flushed = self.queries.progress(id).await.err();
+        let fresh = self.streams.fresh_segments(id.into()).await.err();
         flushed
             .iter()
             .chain(&fresh)
@@ -127,11 +116,11 @@ impl RestoreService {
 }
 
 impl<'s> Pass<'s> {
-    pub(super) fn new(service: &'s RestoreService, request: ScrubRequest) -> Self {
-        let parts = service.scrubber.parts.lock().clone();
+    pub(super) fn new(scrub: &'s Scrub, request: ScrubRequest) -> Self {
+        let parts = scrub.started.lock().clone();
         let is_quick = request.only_live && request.collections.is_empty();
         Self {
-            service,
+            scrub,
             known: parts
                 .as_ref()
                 .map(|parts| parts.findings.clone())
@@ -139,8 +128,8 @@ impl<'s> Pass<'s> {
             parts,
             first: Target {
                 is_second: false,
-                store: Arc::clone(&service.parts.store),
-                history: History::new(Arc::clone(&service.parts.manifests)),
+                store: Arc::clone(&scrub.store),
+                history: History::new(Arc::clone(&scrub.manifests)),
             },
             second: OnceCell::new(),
             locations: OnceCell::new(),
@@ -170,18 +159,18 @@ impl<'s> Pass<'s> {
 
     /// Makes the pass continue from a checkpoint, and store later ones.
     pub(super) fn resuming(self, from: Option<Checkpoint>) -> Self {
-        *self.checkpoint.lock() = from.map(|it| (it, self.service.parts.clock.monotonic()));
+        *self.checkpoint.lock() = from.map(|it| (it, self.scrub.clock.monotonic()));
         self
     }
 
     pub(super) fn run(self) -> BoxFuture<'s, ScrubReport> {
         Box::pin(async move {
             let resumed_ms = self.checkpoint.lock().as_ref().map(|(it, _)| it.began_ms);
-            let began_ms = resumed_ms.unwrap_or_else(|| self.service.parts.clock.unix_ms());
-            self.scrub(&self.first).await;
+            let began_ms = resumed_ms.unwrap_or_else(|| self.scrub.clock.unix_ms());
+            self.check_store(&self.first).await;
             if !self.request.only_live {
                 match self.second().await {
-                    Ok(Some(second)) => self.scrub(second).await,
+                    Ok(Some(second)) => self.check_store(second).await,
                     Ok(None) => {}
                     Err(failure) => self
                         .report
@@ -192,9 +181,9 @@ impl<'s> Pass<'s> {
             }
             let report = std::mem::take(&mut *self.report.lock());
             if !self.request.only_live && report.unchecked.is_empty() {
-                self.service.scrubber.full_ms.store(began_ms, Relaxed);
+                self.scrub.full_ms.store(began_ms, Relaxed);
                 self.known.set_inherited(false);
-                self.service
+                self.scrub
                     .note_clean(if self.known.has_any() { 0 } else { began_ms })
                     .await;
                 tracing::info!(
@@ -210,13 +199,13 @@ impl<'s> Pass<'s> {
 
     /// Runs all parts of the scrub on one store. Each part finds what the next one needs, but a
     /// part that fails does not stop the others.
-    async fn scrub(&self, target: &Target) {
+    async fn check_store(&self, target: &Target) {
         let ScrubRequest {
             only_live,
             collections,
             ..
         } = &self.request;
-        let began = self.service.parts.clock.monotonic();
+        let began = self.scrub.clock.monotonic();
         let mut done = Vec::new();
         let mut imported = Vec::new();
         // A later checkpoint would cover what the failed part has not read.
@@ -234,7 +223,7 @@ impl<'s> Pass<'s> {
                     done.push(("own backups", Box::pin(self.scrub_own_backups()).await));
                     done.push(("salvages", Box::pin(self.scrub_salvages()).await));
                 }
-                for channel in self.service.parts.channels.now() {
+                for channel in self.scrub.channels.now() {
                     let read = Box::pin(self.scrub_archive(target, channel, &mut imported)).await;
                     done.push(("archive", read.inspect_err(stop_checkpoints)));
                 }
@@ -273,17 +262,11 @@ impl<'s> Pass<'s> {
                 .filter(|it| it.in_second_bucket == target.is_second);
             let found: HashSet<&str> = found.map(|it| it.object.as_str()).collect();
             self.known.retain(|old| {
-                let is_covered = !only_live
-                    || old
-                        .collections
-                        .iter()
-                        .any(|id| self.covers(CollectionId(*id)));
-                old.in_second_bucket != target.is_second
-                    || !is_covered
+                !has_checked(&self.request, target.is_second, old)
                     || found.contains(old.object.as_str())
             });
             if *only_live && collections.is_empty() {
-                let mut listed = self.service.scrubber.listed.lock();
+                let mut listed = self.scrub.listed.lock();
                 *listed = (*listed).max(Some(began));
             }
         }
@@ -292,7 +275,7 @@ impl<'s> Pass<'s> {
 
     /// Whether the request includes a collection.
     pub(super) fn covers(&self, id: CollectionId) -> bool {
-        self.request.collections.is_empty() || self.request.collections.contains(&id.0)
+        includes(&self.request, id.0)
     }
 
     /// Adds a finding to the report, and to what is known.
@@ -303,7 +286,7 @@ impl<'s> Pass<'s> {
         }
         if found.repair.is_none() && !self.known.has_any() {
             // Record the damage, so that the next coordinator scrubs again at once.
-            self.service.note_clean(0).await;
+            self.scrub.note_clean(0).await;
         }
         self.known.note(&found);
         self.report.lock().findings.push(found);
@@ -366,7 +349,7 @@ impl<'s> Pass<'s> {
         };
         let silent = |_| Failure::new(Code::Unavailable, "it can't be used: see `holdfast status`");
         let store = timeout(STORE_WAIT, claiming).await.map_err(silent)??;
-        let manifests = self.service.parts.manifests.in_store(Arc::clone(&store));
+        let manifests = self.scrub.manifests.in_store(Arc::clone(&store));
         Ok(Some(Target {
             is_second: true,
             store,
@@ -404,5 +387,94 @@ impl Throttle for Pass<'_> {
         };
         self.limit.set_limit(Some(rate).filter(|rate| *rate > 0));
         self.limit.acquire(bytes)
+    }
+}
+
+fn includes(request: &ScrubRequest, collection: i64) -> bool {
+    request.collections.is_empty() || request.collections.contains(&collection)
+}
+
+/// Whether a complete pass over one store has looked at the object of an earlier finding, and so
+/// would have found its damage again.
+fn has_checked(request: &ScrubRequest, is_second: bool, old: &ScrubFinding) -> bool {
+    let mut collections = old.collections.iter();
+    old.in_second_bucket == is_second
+        && (!request.only_live || collections.any(|id| includes(request, *id)))
+}
+
+/// The collections that had damage, and have none left.
+fn fully_repaired(findings: &[ScrubFinding]) -> BTreeSet<i64> {
+    let ids = |is_repaired: bool| -> BTreeSet<i64> {
+        let found = findings
+            .iter()
+            .filter(|it| it.repair.is_some() == is_repaired);
+        found
+            .flat_map(|it| it.collections.iter().copied())
+            .collect()
+    };
+    &ids(true) - &ids(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn damage(collections: &[i64]) -> ScrubFinding {
+        ScrubFinding {
+            collections: collections.to_vec(),
+            ..ScrubFinding::default()
+        }
+    }
+
+    #[test]
+    fn known_damage_is_forgotten_only_by_a_pass_that_has_looked_at_it() {
+        let full = ScrubRequest::default;
+        let quick = |collections: &[i64]| ScrubRequest {
+            only_live: true,
+            collections: collections.to_vec(),
+            ..full()
+        };
+        // The case, the request, whether it was in the second bucket, the damage, and the answer.
+        let rows = [
+            ("a full pass, the history", full(), false, damage(&[]), true),
+            ("the other store", full(), true, damage(&[1]), false),
+            (
+                "a quick pass, the history",
+                quick(&[]),
+                false,
+                damage(&[]),
+                false,
+            ),
+            (
+                "a quick pass, a file",
+                quick(&[]),
+                false,
+                damage(&[1]),
+                true,
+            ),
+            (
+                "another collection",
+                quick(&[2]),
+                false,
+                damage(&[1]),
+                false,
+            ),
+            ("a shared file", quick(&[2]), false, damage(&[1, 2]), true),
+        ];
+        for (name, request, is_second, old, expected) in rows {
+            assert_eq!(has_checked(&request, is_second, &old), expected, "{name}");
+        }
+    }
+
+    #[test]
+    fn a_scrub_does_not_wait_for_a_collection_that_is_still_damaged() {
+        let repaired = ScrubFinding {
+            repair: Some("copied".to_owned()),
+            ..damage(&[1, 2])
+        };
+        assert_eq!(
+            fully_repaired(&[repaired, damage(&[2, 3])]),
+            BTreeSet::from([1])
+        );
     }
 }

@@ -7,12 +7,11 @@ use holdfast_backup::ExportedCollection;
 use holdfast_meta::CollectionMeta;
 use holdfast_node_api::coordinator::ScrubRequest;
 use holdfast_storage::{Manifest, ObjectInfo, ObjectPath};
-use holdfast_types::{Code, CollectionId, Failure};
+use holdfast_types::{Code, Failure};
 
-use super::{Pass, needed::Needed, objects::is_index};
-use crate::RestoreService;
+use super::{Pass, Scrub, needed::Needed, objects::is_index};
 
-impl RestoreService {
+impl Scrub {
     /// Creates a quick scrub pass for verifying specific files.
     pub(crate) fn verifier(&self) -> Pass<'_> {
         let mut pass = Pass::new(
@@ -24,20 +23,8 @@ impl RestoreService {
             },
         );
         // A bucket keeps checksums of its own, and downloading all new files would make a branch as slow as a copy.
-        pass.reads_new = self.parts.store.is_local();
+        pass.reads_new = self.store.is_local();
         pass
-    }
-
-    /// Scrubs one collection. Returns whether anything was repaired.
-    pub(crate) async fn repair_collection(&self, id: CollectionId) -> bool {
-        let request = ScrubRequest {
-            repairs: true,
-            only_live: true,
-            collections: vec![id.0],
-            ..ScrubRequest::default()
-        };
-        let report = Box::pin(self.scrub(&request)).await;
-        report.is_ok_and(|report| report.findings.iter().any(|it| it.repair.is_some()))
     }
 }
 

@@ -14,11 +14,8 @@ use holdfast_storage::{
 };
 use holdfast_types::{ChannelId, CollectionId, Failure, Lsn, Timestamp};
 
-use super::Passes;
-use crate::{
-    RestoreService,
-    window::{Retention, last_write},
-};
+use super::{Passes, Space};
+use crate::window::{Retention, last_write};
 
 /// How soon unneeded records are removed from the archive.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -65,14 +62,14 @@ struct Lifetime {
     last_write: Timestamp,
 }
 
-impl RestoreService {
+impl Space {
     pub(super) async fn archive_of(&self, channel: ChannelId) -> Result<Archive, Failure> {
         Ok(self.window.history.archive(channel).await?)
     }
 
     /// Removes the records again that a repair has brought back to the archive of a channel.
     pub(crate) async fn sweep_again(&self, channel: ChannelId) -> Result<(), Failure> {
-        let passes = &mut *self.space.passes.lock().await;
+        let passes = &mut *self.passes.lock().await;
         let checkpoints = self.window.history.checkpoints().await?;
         let unswept = Swept {
             checkpoint: checkpoints.checkpoint(channel),
@@ -82,7 +79,7 @@ impl RestoreService {
         if self.is_reseeding() {
             return Ok(());
         }
-        let kept = self.retention().await?;
+        let kept = self.window.retention().await?;
         self.sweep_archives(passes, &checkpoints, &kept, Pace::Routine)
             .await
             .map(drop)
@@ -96,14 +93,14 @@ impl RestoreService {
         kept: &Retention,
         pace: Pace,
     ) -> Result<u64, Failure> {
-        let snapshot = self.parts.catalog.snapshot();
+        let snapshot = self.catalog.snapshot();
         let may_filter = kept.listing.oldest_base().is_some();
         // With other sites, don't routinely purge drops: a lagging standby site would have to be
         // reseeded because of a scratch collection.
         let purges_drops = pace == Pace::Expedited || snapshot.topology().is_none();
         let mut freed = 0;
         let mut outcome = Ok(());
-        for channel in self.parts.channels.now() {
+        for channel in self.channels.now() {
             let swept = passes.archives.entry(channel).or_default();
             let before = std::mem::replace(&mut swept.checkpoint, checkpoints.checkpoint(channel));
             let on_channel = kept

@@ -8,27 +8,18 @@ use holdfast_types::{Code, Failure, Timestamp};
 use tokio::time::{sleep, timeout};
 
 use super::{
-    READ_GRACE,
+    READ_GRACE, Space,
     limits::{self, Reason},
+    pace::{RELEASE_TIME, Urgency},
 };
-use crate::{RestoreService, metrics};
+use crate::metrics;
 
 /// Interval between checks of the free space, and the minimum pause between two rounds of trimming.
 const TICK: Duration = Duration::from_millis(250);
-/// Interval between measurements of a local store.
-const LOCAL_PERIOD: Duration = Duration::from_secs(3);
-/// Interval between measurements of a bucket whose history has a limit, or was trimmed recently.
-const LIMITED_PERIOD: Duration = Duration::from_secs(30);
-/// Measuring a large store takes at most one part in this many of the time.
-const IDLE_SHARE: u32 = 100;
 /// For this long after a trim, the files that merges replace are deleted promptly.
 const AFTERMATH: Duration = Duration::from_secs(120);
-/// Deleted files keep their space while query-nodes map them, which is about this long.
-const RELEASE_TIME: Duration = Duration::from_secs(12);
 /// Freeing less than this is no reason for a write to wait.
 const PROGRESS_BYTES: u64 = 64 << 10;
-/// How long the status says that history was given up.
-const WARNING_TIME: Duration = Duration::from_secs(3_600);
 
 /// The bytes in the store, and what trimming would free.
 pub(super) struct Survey {
@@ -62,13 +53,13 @@ impl Drop for Running<'_> {
     }
 }
 
-impl RestoreService {
+impl Space {
     /// Keeps the history within its budget. Measures the store at least once per `period`, unless
     /// that takes long. Never returns.
     pub fn keep_budget(&self, period: Duration) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let store = &*self.parts.store;
-            let clock = &self.parts.clock;
+            let store = &*self.store;
+            let clock = &self.clock;
             let space = store.space();
             let _running = Running(store);
             space.set_trimmed(store.is_local() && space.reserve() > 0);
@@ -94,19 +85,13 @@ impl RestoreService {
                 loop {
                     sleep(TICK).await;
                     is_refusing = timeout(TICK, space.room_wanted()).await.is_ok();
-                    let is_limited = self.parts.recovery.history_bytes_max > 0
-                        || self.was_just_trimmed()
-                        || rounds.is_failing;
-                    let pause = match (store.is_local(), is_limited) {
-                        // Each flush that fails fills the disk for a moment.
-                        (true, _) if rounds.is_failing => RELEASE_TIME,
-                        _ if self.disk_shortage(false).await.is_some() => took,
-                        (true, true) => LOCAL_PERIOD.max(took * 4),
-                        (true, false) => LOCAL_PERIOD.max(took * IDLE_SHARE),
-                        (false, true) => LIMITED_PERIOD,
-                        (false, false) => period,
+                    let urgency = Urgency {
+                        is_local: store.is_local(),
+                        is_limited: self.recovery.history_bytes_max > 0 || self.was_just_trimmed(),
+                        is_failing: rounds.is_failing,
+                        is_short: !rounds.is_failing && self.disk_shortage(false).await.is_some(),
                     };
-                    if is_refusing || clock.monotonic() >= ended + pause.min(period) {
+                    if is_refusing || clock.monotonic() >= ended + urgency.pause(took, period) {
                         break;
                     }
                 }
@@ -115,17 +100,15 @@ impl RestoreService {
     }
 
     fn was_just_trimmed(&self) -> bool {
-        self.space
-            .trimmed
+        self.trimmed_at
             .lock()
-            .at
-            .is_some_and(|at| self.parts.clock.monotonic() < at + AFTERMATH)
+            .is_some_and(|at| self.clock.monotonic() < at + AFTERMATH)
     }
 
     /// Returns the bytes to free on a local disk, as in [`limits::disk_shortage`]. If the disk
     /// can't be queried, returns `None`; the next survey reports the error.
     async fn disk_shortage(&self, is_refusing: bool) -> Option<u64> {
-        let store = Some(&self.parts.store).filter(|store| store.is_local())?;
+        let store = Some(&self.store).filter(|store| store.is_local())?;
         limits::disk_shortage(
             store.disk_space().await.ok()?,
             store.space().reserve(),
@@ -134,7 +117,7 @@ impl RestoreService {
     }
 
     async fn budget_round(&self, rounds: &mut Rounds, is_refusing: bool) -> Result<(), Failure> {
-        let now = self.parts.clock.monotonic();
+        let now = self.clock.monotonic();
         // Garbage goes first, and may be enough.
         let mut outcome = Ok(());
         if self.was_just_trimmed() || self.disk_shortage(is_refusing).await.is_some() {
@@ -142,8 +125,8 @@ impl RestoreService {
         }
         let mut survey = self.survey().await?;
         // History is not given up for unfinished work, nor for garbage while writes still fit.
-        let passing = self.parts.store.space().promised()
-            + if is_refusing { 0 } else { survey.usage.garbage };
+        let passing =
+            self.store.space().promised() + if is_refusing { 0 } else { survey.usage.garbage };
         let shortage = self
             .disk_shortage(is_refusing)
             .await
@@ -165,31 +148,21 @@ impl RestoreService {
                     .to_utc();
                 tracing::warn!(%begins, "the oldest history was given up, because {}; recovery.window_min prevents that", reason.explanation());
                 metrics::trims(reason.name(), 1);
-                rounds.trimmed = Some((self.parts.clock.monotonic(), reason));
+                rounds.trimmed = Some((self.clock.monotonic(), reason));
             }
         }
-        let store = &self.parts.store;
+        let store = &self.store;
         let reserve = store.is_local().then(|| store.space().reserve());
         if outcome.is_ok() && limits::needs_base(&survey.usage, survey.after_last_base, reserve) {
             outcome = self
                 .flush_channels(Timestamp::ZERO, Duration::ZERO)
                 .await
-                .and(self.write_base().await);
+                .and(self.window.write_base().await);
         }
-        survey.usage.warning = match (
-            rounds.trimmed.filter(|(at, _)| now < *at + WARNING_TIME),
-            excess,
-        ) {
-            (Some((_, reason)), _) => Some(format!(
-                "the oldest history was given up, because {}",
-                reason.explanation()
-            )),
-            (None, Some((reason, _))) => Some(format!(
-                "{}, and no history can be given up",
-                reason.explanation()
-            )),
-            (None, None) => None,
-        };
+        let trimmed = rounds
+            .trimmed
+            .map(|(at, reason)| (now.saturating_sub(at), reason));
+        survey.usage.warning = limits::warning(trimmed, excess.map(|(reason, _)| reason));
         self.publish_usage(survey.usage);
         outcome
     }
@@ -200,7 +173,7 @@ impl RestoreService {
         survey: &Survey,
         bytes: u64,
     ) -> Result<(), Failure> {
-        let protected = self.horizon(self.parts.recovery.window_min);
+        let protected = self.window.horizon(self.recovery.window_min);
         let (cut, is_enough) =
             limits::choose_cut(&survey.cuts, bytes, protected.unwrap_or(Timestamp::MAX));
         let mut outcome = Ok(());
@@ -217,7 +190,7 @@ impl RestoreService {
             // In a moment, the flush may leave out the rows that have just died.
             rounds.hopeful_until = rounds
                 .hopeful_until
-                .max(self.parts.clock.monotonic() + READ_GRACE);
+                .max(self.clock.monotonic() + READ_GRACE);
         }
         self.reclaim_in_round(rounds, cut).await.and(flushed)
     }
@@ -228,22 +201,22 @@ impl RestoreService {
             done => done.map(|it| it.freed + it.waiting >= PROGRESS_BYTES)?,
         };
         if is_progress {
-            rounds.hopeful_until = self.parts.clock.monotonic() + RELEASE_TIME;
+            rounds.hopeful_until = self.clock.monotonic() + RELEASE_TIME;
         }
         Ok(())
     }
 
     pub(super) fn publish_usage(&self, usage: Usage) {
         metrics::usage(&usage);
-        self.parts.store.space().set_usage(Some(usage));
+        self.store.space().set_usage(Some(usage));
     }
 
     /// Measures the store.
     pub(super) async fn survey(&self) -> Result<Survey, Failure> {
-        let passes = &mut *self.space.passes.lock().await;
-        let kept = self.retention_since(passes.surveyed.take()).await?;
+        let passes = &mut *self.passes.lock().await;
+        let kept = self.window.retention_since(passes.surveyed.take()).await?;
         passes.surveyed = Some(kept.clone());
-        self.space.trimmed.lock().learn_purges(&kept);
+        self.window.learn_purges(&kept);
         // Garbage collection reports this error. The backups that were known before still count.
         if let Err(error) = self.own_backups.keep().await {
             tracing::debug!(%error, "the backups in the server's own store can't be measured");
@@ -257,7 +230,7 @@ impl RestoreService {
             .map(|ts| (ts, files_before(ts)))
             .collect();
         let mut after_last_base = 0;
-        for channel in self.parts.channels.now() {
+        for channel in self.channels.now() {
             let known = &mut passes.archives.entry(channel).or_default().sizes;
             let parts = self.archive_of(channel).await?.sizes(known).await?;
             let all: u64 = parts.iter().map(|(_, size)| size).sum();
@@ -275,10 +248,10 @@ impl RestoreService {
                 *freed += before(*ts);
             }
         }
-        usage.history_max = Some(self.parts.recovery.history_bytes_max).filter(|max| *max > 0);
+        usage.history_max = Some(self.recovery.history_bytes_max).filter(|max| *max > 0);
         usage.history_from = kept.full_bases().next();
-        usage.disk = self.parts.store.disk_space().await?;
-        usage.measured = self.wall_clock();
+        usage.disk = self.store.disk_space().await?;
+        usage.measured = Timestamp::from_unix_ms(self.clock.unix_ms());
         Ok(Survey {
             usage,
             cuts,

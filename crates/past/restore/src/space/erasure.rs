@@ -30,10 +30,8 @@ use holdfast_types::{
 };
 
 use self::remaining::Remaining;
-use crate::{
-    RestoreService,
-    window::{Retention, are_related},
-};
+use super::Space;
+use crate::window::{Retention, are_related};
 
 /// The most holders of erased rows that an error names.
 const NAMED_MAX: usize = 10;
@@ -55,7 +53,7 @@ struct Family {
     former: BTreeSet<CollectionId>,
 }
 
-impl RestoreService {
+impl Space {
     /// The files that may have rows of a collection: its own, and those of relatives and strangers.
     ///
     /// # Errors
@@ -64,11 +62,11 @@ impl RestoreService {
         &self,
         meta: &CollectionMeta,
     ) -> Result<HashSet<ObjectPath>, Failure> {
-        let kept = Box::pin(self.restorable_retention()).await?;
+        let kept = Box::pin(self.window.restorable_retention()).await?;
         let mut files = HashSet::new();
         let family = Box::pin(self.family(meta, &kept)).await?;
         for member in family.relatives.iter().chain(&family.strangers) {
-            files.extend(self.parts.store.row_files(member.meta.id).await?);
+            files.extend(self.store.row_files(member.meta.id).await?);
         }
         Ok(files)
     }
@@ -82,10 +80,10 @@ impl RestoreService {
         &self,
         meta: &CollectionMeta,
     ) -> Result<Vec<CollectionId>, Failure> {
-        let mut dropped = Box::pin(self.dropped_predecessors(meta.id)).await?;
-        let kept = Box::pin(self.retention()).await?;
+        let mut dropped = Box::pin(self.window.dropped_predecessors(meta.id)).await?;
+        let kept = Box::pin(self.window.retention()).await?;
         let family = Box::pin(self.family(meta, &kept)).await?;
-        let catalog = &self.parts.catalog;
+        let catalog = &self.catalog;
         for stranger in &family.strangers {
             let id = stranger.meta.id;
             if stranger.is_dropped
@@ -110,7 +108,7 @@ impl RestoreService {
         until: Timestamp,
         old_files: HashSet<ObjectPath>,
     ) -> Result<(), Failure> {
-        let kept = Box::pin(self.retention()).await?;
+        let kept = Box::pin(self.window.retention()).await?;
         let family = Box::pin(self.family(meta, &kept)).await?;
         let mut remaining = Remaining::read(self, meta, until).await?;
         let mut holders =
@@ -144,7 +142,7 @@ impl RestoreService {
     }
 
     async fn family(&self, of: &CollectionMeta, kept: &Retention) -> Result<Family, Failure> {
-        let snapshot = self.parts.catalog.snapshot();
+        let snapshot = self.catalog.snapshot();
         let mut members = BTreeMap::new();
         for (id, it) in &kept.collections {
             let Some(dropped) = it.dropped else {
@@ -164,7 +162,7 @@ impl RestoreService {
         for meta in snapshot.collections_with_hidden() {
             members.insert(meta.id, (Arc::clone(meta), None));
         }
-        let former = Box::pin(self.former_holders(of)).await?;
+        let former = Box::pin(self.window.former_holders(of)).await?;
         let replaced = former.iter().filter_map(|id| members.get(id));
         let replaced: Vec<_> = replaced.map(|(meta, _)| Arc::clone(meta)).collect();
         let mut family = Family {
@@ -273,7 +271,7 @@ impl RestoreService {
             while let Some(records) = files.try_next().await? {
                 let mut shards: BTreeMap<ShardId, Vec<(Pk, Timestamp)>> = BTreeMap::new();
                 for record in records {
-                    let keys = self.parts.store.keys();
+                    let keys = self.store.keys();
                     let record = Decoder::decode_one(keys, &record.payload, &ids).await?;
                     let change = Change::of(&record);
                     for part in &change.parts {
@@ -310,11 +308,7 @@ impl RestoreService {
             return Ok(holders);
         };
         let (names, _) = location.names().await?;
-        let snapshots = self
-            .parts
-            .catalog
-            .collection_snapshots(Some(meta.id))
-            .await?;
+        let snapshots = self.catalog.collection_snapshots(Some(meta.id)).await?;
         for name in names {
             let backup = match location.read(&name).await {
                 Err(deleted) if deleted.code == Code::InvalidArgument => continue,
@@ -337,7 +331,7 @@ impl RestoreService {
                             .any(|it| are_related(saved, &it.meta));
                     continue;
                 }
-                let part = location.part(&backup, collection, None, &self.parts.store);
+                let part = location.part(&backup, collection, None, &self.store);
                 let part = part.await?;
                 for manifest in part.manifests() {
                     has_rows =
@@ -352,7 +346,7 @@ impl RestoreService {
     }
 
     async fn describe_backup(&self, name: &str) -> Result<String, Failure> {
-        let catalog = &self.parts.catalog;
+        let catalog = &self.catalog;
         let snapshots = catalog.collection_snapshots(None).await?;
         let Some(snapshot) = snapshots.iter().find(|it| Some(it.id) == snapshot_of(name)) else {
             return Ok(format!(
@@ -374,8 +368,8 @@ impl RestoreService {
 
     /// Describes an unfinished restore that has copied files. What it restores is stored nowhere.
     async fn copying_restore(&self) -> Result<Option<String>, Failure> {
-        for id in self.parts.catalog.unfinished_restores().await? {
-            if !self.parts.store.row_files(id).await?.is_empty() {
+        for id in self.catalog.unfinished_restores().await? {
+            if !self.store.row_files(id).await?.is_empty() {
                 let holder = "a restore may be copying them from a backup: wait until `holdfast jobs list` shows that it has ended";
                 return Ok(Some(holder.to_owned()));
             }
@@ -388,7 +382,7 @@ impl RestoreService {
         let owners: BTreeSet<_> = files.iter().map(|it| it.name().collection()).collect();
         let mut left = BTreeSet::new();
         for owner in owners {
-            let stored = self.parts.store.row_files(owner).await?;
+            let stored = self.store.row_files(owner).await?;
             left.extend(stored.into_iter().filter(|path| files.contains(path)));
         }
         Ok(left.first().map(|example| {

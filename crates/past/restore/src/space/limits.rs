@@ -1,7 +1,12 @@
 //! Decides when history is given up, and how much. Does no I/O and reads no clock.
 
+use std::time::Duration;
+
 use holdfast_storage::space::{DiskSpace, Usage};
 use holdfast_types::Timestamp;
+
+/// How long the status says that history was given up.
+const WARNING_TIME: Duration = Duration::from_secs(3_600);
 
 /// Why history is given up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,6 +79,21 @@ pub(super) fn choose_cut(
     (first.map(|(ts, _)| *ts), most >= bytes)
 }
 
+/// The warning of the status. `trimmed` is how long ago history was last given up, and why. `excess`
+/// is why some should go now.
+pub(super) fn warning(
+    trimmed: Option<(Duration, Reason)>,
+    excess: Option<Reason>,
+) -> Option<String> {
+    if let Some((ago, reason)) = trimmed
+        && ago < WARNING_TIME
+    {
+        let cause = reason.explanation();
+        return Some(format!("the oldest history was given up, because {cause}"));
+    }
+    excess.map(|reason| format!("{}, and no history can be given up", reason.explanation()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -105,5 +125,54 @@ mod tests {
         assert_eq!(reason(2 << 30, 1 << 39), None);
         assert_eq!(reason(1 << 30, 1 << 39), Some(Reason::Disk));
         assert_eq!(reason(0, 1 << 20), None);
+    }
+
+    #[test]
+    fn the_status_tells_of_a_trim_for_an_hour_and_then_of_what_is_still_too_much() {
+        let ago = |seconds| Some((Duration::from_secs(seconds), Reason::Disk));
+        assert_eq!(
+            warning(ago(3_599), Some(Reason::Limit)).unwrap(),
+            "the oldest history was given up, because the disk is nearly full"
+        );
+        assert_eq!(
+            warning(ago(3_600), Some(Reason::Limit)).unwrap(),
+            "the history exceeds recovery.history_bytes_max, and no history can be given up"
+        );
+        assert_eq!(warning(ago(3_600), None), None);
+    }
+
+    #[test]
+    fn a_base_is_written_early_enough_for_a_cut_but_only_if_its_flush_fits() {
+        let usage = |history_max, free| Usage {
+            history_max,
+            disk: DiskSpace {
+                free,
+                total: 16_000,
+            },
+            ..Usage::default()
+        };
+        // The case, the limit, the free bytes, the reserve, the bytes since the last base, and the answer.
+        let rows = [
+            ("a bucket without a limit", None, 0, None, 9_000, false),
+            ("a quarter of the limit", Some(400), 0, None, 100, false),
+            ("more than that", Some(400), 0, None, 101, true),
+            (
+                "a sixteenth of the disk",
+                None,
+                9_000,
+                Some(100),
+                1_001,
+                true,
+            ),
+            ("a quarter of the room", None, 500, Some(100), 101, true),
+            ("no room for the flush", None, 500, Some(100), 400, false),
+        ];
+        for (name, limit, free, reserve, bytes, expected) in rows {
+            assert_eq!(
+                needs_base(&usage(limit, free), bytes, reserve),
+                expected,
+                "{name}"
+            );
+        }
     }
 }

@@ -12,26 +12,24 @@ use holdfast_storage::history::Subject;
 use holdfast_types::{ChannelId, Code, CollectionId, DatabaseId, Failure, Timestamp};
 use tokio::time::sleep;
 
-use super::READ_GRACE;
-use crate::{RestoreService, window::Retention};
+use super::{READ_GRACE, Space};
+use crate::{DEAD_ROWS_MARGIN, window::Retention};
 
 /// How long a command waits for each of: the end of write retries, merges, and exports.
 const PATIENCE: Duration = Duration::from_secs(90);
 /// Polling interval while a command waits for write retries, merges or exports.
 const POLL: Duration = Duration::from_millis(500);
-/// Rows that died more recently stay for the reads that are running.
-pub const DEAD_ROWS_MARGIN: Duration = Duration::from_secs(1);
 /// The free space that a trim needs to work. With less, not even a base and a flush mark may fit.
 const WORKING_BYTES: u64 = 64 << 10;
 
-impl RestoreService {
+impl Space {
     /// Gives up the history that is older than `keep`, as far as a base allows, and frees its bytes.
     ///
     /// # Errors
     /// A store or a node fails. What could be freed is free then.
     pub async fn trim_history(&self, keep: Duration) -> Result<TrimmedHistory, Failure> {
         let freed_before = self.freed().await;
-        let horizon = self.horizon(keep).unwrap_or(Timestamp::MAX);
+        let horizon = self.window.horizon(keep).unwrap_or(Timestamp::MAX);
         let cut = self.last_base_upto(horizon).await?;
         self.note_trimmed(None, cut)?;
         // This writes nothing, and makes room for the steps that do.
@@ -69,7 +67,12 @@ impl RestoreService {
         request: &PurgeHistoryRequest,
     ) -> Result<TrimmedHistory, Failure> {
         let name = &request.name;
-        let present = self.resolve(name).ok().filter(|_| !request.only_dropped);
+        let present = self
+            .catalog
+            .snapshot()
+            .resolve(&name.database, &name.collection)
+            .cloned();
+        let present = present.ok().filter(|_| !request.only_dropped);
         let dropped = self.dropped_ids(&name.database, &name.collection).await?;
         if present.is_none() && dropped.is_empty() {
             let kind = if request.only_dropped {
@@ -99,7 +102,7 @@ impl RestoreService {
     ) -> Result<TrimmedHistory, Failure> {
         let freed_before = self.freed().await;
         for id in dropped {
-            self.note_trimmed(Some(id), self.record_purge(id).await?)?;
+            self.note_trimmed(Some(id), self.window.record_purge(id).await?)?;
         }
         // Makes room for the flush. What fails here for a lack of room is done again below.
         drop(Box::pin(self.reclaim(Timestamp::ZERO)).await);
@@ -107,7 +110,7 @@ impl RestoreService {
         let mut begin = Timestamp::ZERO;
         if let Some(id) = present {
             self.drop_dead_rows(Some(id), PATIENCE).await?;
-            begin = self.record_purge(id).await?;
+            begin = self.window.record_purge(id).await?;
         }
         self.reclaim_fully(Timestamp::ZERO).await?;
         self.measure_again().await?;
@@ -131,7 +134,7 @@ impl RestoreService {
         database: &str,
         collection: &str,
     ) -> Result<Vec<CollectionId>, Failure> {
-        let kept = self.retention().await?;
+        let kept = self.window.retention().await?;
         let mut ids = Vec::new();
         for (id, it) in &kept.collections {
             let (Some(dropped), Some((parent, name))) = (it.dropped, &it.name) else {
@@ -155,7 +158,7 @@ impl RestoreService {
         since: Timestamp,
         kept: &Retention,
     ) -> Result<Option<String>, Failure> {
-        if let Some(found) = self.parts.catalog.snapshot().database_by_id(database) {
+        if let Some(found) = self.catalog.snapshot().database_by_id(database) {
             return Ok(Some(found.name.clone()));
         }
         let subject = Subject::Database(database);
@@ -175,15 +178,15 @@ impl RestoreService {
         &self,
         patience: Duration,
     ) -> Result<(Timestamp, Result<(), Failure>), Failure> {
-        let store = &self.parts.store;
+        let store = &self.store;
         if store.is_local() && store.disk_space().await?.free < WORKING_BYTES {
             Box::pin(self.reclaim(Timestamp::MAX)).await?;
         }
-        let dead_before = self.start_of_window(DEAD_ROWS_MARGIN);
+        let dead_before = self.window.start_of_window(DEAD_ROWS_MARGIN);
         self.note_trimmed(None, dead_before)?;
         let flushed = self.flush_channels(dead_before, patience).await;
         self.drop_dead_rows(None, patience).await?;
-        let flushed = flushed.and(self.write_base().await);
+        let flushed = flushed.and(self.window.write_base().await);
         Ok((self.last_base_upto(Timestamp::MAX).await?, flushed))
     }
 
@@ -193,7 +196,7 @@ impl RestoreService {
         only: Option<CollectionId>,
         patience: Duration,
     ) -> Result<(), Failure> {
-        let deadline = self.parts.clock.monotonic() + patience;
+        let deadline = self.clock.monotonic() + patience;
         // A merge that was planned earlier writes dead rows into a segment that is too new to be rewritten.
         self.wait_for_merges(deadline).await?;
         let now = self.hlc.next();
@@ -203,14 +206,14 @@ impl RestoreService {
         }
         // Remove the protections that reads of the past leave, which would outlast the operator's
         // command.
-        for note in self.parts.catalog.protected().await? {
+        for note in self.catalog.protected().await? {
             if note.ts < now && only.is_none_or(|id| id == note.collection) {
-                self.parts.catalog.unprotect(&note).await?;
+                self.catalog.unprotect(&note).await?;
             }
         }
         // Timestamps may be days ahead of the clock, so this does not wait until the clock passes `now`.
         sleep(DEAD_ROWS_MARGIN).await;
-        self.space.trimmed.lock().note_reads_ended(now);
+        self.window.note_reads_ended(now);
         self.note_trimmed(only, now)?;
         self.wait_for_merges(deadline).await
     }
@@ -218,9 +221,9 @@ impl RestoreService {
     async fn wait_for_merges(&self, deadline: Duration) -> Result<(), Failure> {
         // There is a short pause between two merges.
         let mut idle_looks = 0;
-        while idle_looks < 2 && self.parts.clock.monotonic() < deadline {
+        while idle_looks < 2 && self.clock.monotonic() < deadline {
             sleep(POLL).await;
-            idle_looks = if self.coordinator()?.is_merging() {
+            idle_looks = if self.coordinator.get()?.is_merging() {
                 0
             } else {
                 idle_looks + 1
@@ -235,18 +238,10 @@ impl RestoreService {
         only: Option<CollectionId>,
         before: Timestamp,
     ) -> Result<(), Failure> {
-        let mut trimmed = self.space.trimmed.lock();
-        trimmed.at = Some(self.parts.clock.monotonic());
-        let known = match only {
-            Some(id) => trimmed.purged.entry(id).or_default(),
-            None => &mut trimmed.all,
-        };
-        *known = before.max(*known);
-        drop(trimmed);
-        // The hidden branches of the trimmed moments must be dropped.
-        self.moments.wanted.notify_one();
-        let coordinator = self.coordinator()?;
-        let snapshot = self.parts.catalog.snapshot();
+        *self.trimmed_at.lock() = Some(self.clock.monotonic());
+        self.window.give_up_before(only, before);
+        let coordinator = self.coordinator.get()?;
+        let snapshot = self.catalog.snapshot();
         for meta in snapshot
             .collections()
             .filter(|meta| only.is_none_or(|id| id == meta.id))
@@ -262,7 +257,7 @@ impl RestoreService {
         dead_before: Timestamp,
         patience: Duration,
     ) -> Result<(), Failure> {
-        let channels = self.parts.channels.now().into_iter();
+        let channels = self.channels.now().into_iter();
         let flushes: Vec<_> = channels
             .map(|id| self.flush_channel(id, dead_before, patience))
             .collect();
@@ -275,8 +270,8 @@ impl RestoreService {
         dead_before: Timestamp,
         patience: Duration,
     ) -> Result<(), Failure> {
-        let streams = &self.parts.streams;
-        let clock = &self.parts.clock;
+        let streams = &self.streams;
+        let clock = &self.clock;
         let end = streams.point_of_channel(channel, Timestamp::ZERO).await?;
         self.hlc.observe(end.ts);
         let request = FlushChannelRequest {
@@ -297,19 +292,18 @@ impl RestoreService {
 
     /// Like [`Self::reclaim`], and waits for exports and for readers of replaced files.
     async fn reclaim_fully(&self, cut: Timestamp) -> Result<(), Failure> {
-        let deadline = self.parts.clock.monotonic() + PATIENCE;
+        let deadline = self.clock.monotonic() + PATIENCE;
         let mut has_waited = false;
         loop {
             match Box::pin(self.reclaim(cut)).await {
                 Err(busy)
-                    if busy.code == Code::RateLimited
-                        && self.parts.clock.monotonic() < deadline =>
+                    if busy.code == Code::RateLimited && self.clock.monotonic() < deadline =>
                 {
                     sleep(POLL).await;
                 }
                 Ok(done) if done.waiting > 0 && !has_waited => {
                     has_waited = true;
-                    sleep(READ_GRACE.min(self.options.gc_grace)).await;
+                    sleep(READ_GRACE.min(self.gc_grace)).await;
                 }
                 done => return done.map(drop),
             }
@@ -319,11 +313,11 @@ impl RestoreService {
     /// Returns the total bytes freed so far. The background loop does part of a command's work, so
     /// both add to this count.
     async fn freed(&self) -> u64 {
-        self.space.passes.lock().await.freed
+        self.passes.lock().await.freed
     }
 
     async fn last_base_upto(&self, until: Timestamp) -> Result<Timestamp, Failure> {
-        let kept = self.retention().await?;
+        let kept = self.window.retention().await?;
         Ok(kept
             .full_bases()
             .filter(|ts| *ts <= until)

@@ -11,17 +11,16 @@ use holdfast_storage::history::{Entry, Kind, Subject};
 use holdfast_types::{ChannelId, Code, CollectionId, Failure, Timestamp};
 
 use super::{
-    READS, WINDOW,
+    READS, WINDOW, Window,
     moments::{Before, Past},
 };
-use crate::RestoreService;
 
 /// Maximum number of changes in one response. A definition has up to a megabyte.
 const CHANGES_MAX: usize = 16;
 /// How often the history is listed while the collection keeps changing.
 const LISTINGS_MAX: usize = 8;
 
-impl RestoreService {
+impl Window {
     /// See [`holdfast_node_api::Coordinator::definitions`]. The caller may not have checked its
     /// client's privileges yet, so no error names the collection.
     ///
@@ -100,12 +99,12 @@ impl RestoreService {
         id: CollectionId,
         request: &DefinitionsRequest,
     ) -> Result<Arc<Past>, Failure> {
-        let catalog = &self.parts.catalog;
+        let catalog = &self.catalog;
         let until = Timestamp(request.until);
         catalog.at_rest(|| self.hlc.observe(until)).await;
         catalog.latest(id).await?;
         // Bases come and go without a change of the catalog.
-        let listed = self.window.listed.lock().clone();
+        let listed = self.listed.lock().clone();
         let mut listed = listed.filter(|_| !request.wants_starts);
         for _ in 0..LISTINGS_MAX {
             let changed = catalog.last_change_revision_of(id);
@@ -113,7 +112,7 @@ impl RestoreService {
                 return Ok(past);
             }
             listed = Some(Arc::new(self.past_of(catalog.snapshot(), until).await?));
-            self.window.listed.lock().clone_from(&listed);
+            self.listed.lock().clone_from(&listed);
         }
         let problem = "the definition of the collection keeps changing: try again";
         Err(Failure::new(Code::Unavailable, problem))
@@ -129,7 +128,7 @@ impl RestoreService {
     ) -> Result<Vec<ChannelStart>, Failure> {
         let channels: BTreeSet<ChannelId> = meta.shards.iter().copied().collect();
         for entry in past.listing.bases_of(meta.id, at) {
-            let base = self.window.history.base(entry).await?;
+            let base = self.history.base(entry).await?;
             if channels.iter().all(|it| base.checkpoint_ts(*it) <= at) {
                 let starts = channels.iter().map(|channel| ChannelStart {
                     channel: channel.0,

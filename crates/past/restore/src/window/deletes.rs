@@ -12,8 +12,7 @@ use holdfast_types::{
     backup::DeleteId,
 };
 
-use super::records::gap_as_damage;
-use crate::RestoreService;
+use super::{Window, records::gap_as_damage};
 
 /// Requests with at least this many keys are counted separately, so that a steady stream of small
 /// deletes does not hide them.
@@ -120,7 +119,7 @@ impl DeletedKeys {
     }
 }
 
-impl RestoreService {
+impl Window {
     /// Reads a channel from a delete to the present.
     ///
     /// # Errors
@@ -136,7 +135,7 @@ impl RestoreService {
         let changes = self.readable_changes_of(&past, meta.id, moment).await?;
         self.check_in_window(&past, meta, &changes, moment)?;
         for entry in past.listing.bases_of(meta.id, moment) {
-            let base = self.window.history.base(entry).await?;
+            let base = self.history.base(entry).await?;
             if base.checkpoint_ts(channel) > moment {
                 continue;
             }
@@ -149,7 +148,7 @@ impl RestoreService {
                 position: base.checkpoint(channel),
                 read_until: moment,
                 bytes: 0,
-                memory: self.parts.budget.charge(MemoryKind::Query, 0),
+                memory: self.budget.charge(MemoryKind::Query, 0),
             };
             self.catch_up(meta, &mut keys).await?;
             return Ok(keys);
@@ -194,7 +193,6 @@ impl RestoreService {
         let channel = keys.channel;
         let primary = meta.schema.primary().id;
         let end = self
-            .parts
             .streams
             .point_of_channel(channel, self.hlc.next())
             .await?;
@@ -202,8 +200,7 @@ impl RestoreService {
             .records(channel, vec![(meta.id, keys.position)], end.ts)
             .await?;
         while let Some(batch) = records.next_batch().await.map_err(gap_as_damage)? {
-            let decoder =
-                Decoder::for_collections(self.parts.store.keys(), &batch, &[meta.id]).await;
+            let decoder = Decoder::for_collections(self.store.keys(), &batch, &[meta.id]).await;
             for entry in &batch {
                 let record = decoder.decode(channel, entry)?;
                 let change = Change::of(&record);
@@ -213,7 +210,6 @@ impl RestoreService {
                 keys.position = entry.lsn;
             }
             let more = self
-                .parts
                 .budget
                 .try_reserve(MemoryKind::Query, keys.bytes - keys.memory.bytes());
             keys.memory.merge(more.map_err(|over| {

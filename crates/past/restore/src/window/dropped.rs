@@ -11,8 +11,10 @@ use holdfast_proto::backup::{BackupReport, BackupScope, DroppedCollection};
 use holdfast_storage::history::Subject;
 use holdfast_types::{Code, Coded, CollectionId, DatabaseId, Failure, Timestamp};
 
-use super::{concerns_one, left_out_because, moments::Past, names::Unreadable, replay::Target};
-use crate::{RestoreService, backups::PinnedState};
+use super::{
+    Window, concerns_one, left_out_because, moments::Past, names::Unreadable, replay::Target,
+};
+use crate::exports::PinnedState;
 
 /// Writes that were under way during a drop may have later timestamps, by less than this.
 const LATE_WRITES_MS: u64 = 60_000;
@@ -23,7 +25,7 @@ pub(super) struct Dropped {
     pub(super) ts: Timestamp,
 }
 
-impl RestoreService {
+impl Window {
     /// Returns the final state of the last dropped collection of a name or, for a database, of its
     /// dropped collections whose names are free.
     ///
@@ -102,7 +104,9 @@ impl RestoreService {
                 Err(failure) => return Err(failure),
             }
         }
-        let pinned = self.pinned_state(past.now, databases, collections, pins);
+        let pinned = self
+            .exports
+            .pinned_state(past.now, databases, collections, pins);
         let mut pinned = pinned.await?;
         pinned.left_out = left_out;
         Ok(pinned)
@@ -122,7 +126,7 @@ impl RestoreService {
             if exists(&past, subject) || ts > past.now {
                 continue;
             }
-            match self.window.history.definition_before(subject, ts).await {
+            match self.history.definition_before(subject, ts).await {
                 Ok(Some(Definition::Database(found))) => {
                     databases.insert(found.id, found.name);
                 }
@@ -189,7 +193,7 @@ impl RestoreService {
             {
                 continue;
             }
-            match self.window.history.key_before(subject, ts).await {
+            match self.history.key_before(subject, ts).await {
                 Ok(_) => {}
                 Err(error) if error.code() == Code::Corrupt => {
                     let lost = past.unreadable(subject, ts, error);
@@ -212,10 +216,7 @@ impl RestoreService {
         if ids.is_empty() {
             return Ok(ids);
         }
-        let past = match self
-            .past_of(self.parts.catalog.snapshot(), Timestamp::MAX)
-            .await
-        {
+        let past = match self.past_of(self.catalog.snapshot(), Timestamp::MAX).await {
             Err(none) if none.code == Code::SnapshotTooOld => return Ok(ids),
             past => past?,
         };
@@ -259,7 +260,7 @@ impl RestoreService {
             if exists(past, subject) || ts > until {
                 continue;
             }
-            let definition = match self.window.history.definition_before(subject, ts).await {
+            let definition = match self.history.definition_before(subject, ts).await {
                 Err(error) if error.code() == Code::Corrupt => {
                     let found = past.unreadable(subject, ts, error);
                     // An earlier drop of the same name must not be mistaken for the last one.

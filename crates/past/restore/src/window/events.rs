@@ -17,6 +17,7 @@ use holdfast_types::{
 };
 
 use super::{
+    Window,
     deletes::{LARGE_KEYS, deleted_keys},
     dropped::not_dropped,
     lineage::Incarnation,
@@ -25,7 +26,6 @@ use super::{
     states::concerns_one,
     times::explain,
 };
-use crate::RestoreService;
 
 /// Number of delete runs that are shown; the largest are chosen.
 const RUNS_MAX: usize = 20;
@@ -79,13 +79,13 @@ struct Removals {
     first_truncate: Option<Timestamp>,
 }
 
-impl RestoreService {
+impl Window {
     /// The window of the collection that has this name, or had it last, and what happened in there.
     /// Deletes are looked for from `deletes_since` on.
     ///
     /// # Errors
     /// As [`Self::collection_at`].
-    pub(crate) async fn history(
+    pub(crate) async fn report_history(
         &self,
         database: &str,
         collection: &str,
@@ -109,7 +109,7 @@ impl RestoreService {
         let mut events = Vec::new();
         let mut report = BackupReport::default();
         let is_needed = |of: Option<Subject>| of.is_none_or(|of| of == Subject::Collection(id));
-        let damaged_entries = self.window.history.check_where(is_needed).await?;
+        let damaged_entries = self.history.check_where(is_needed).await?;
         report
             .damage
             .extend(damaged_entries.into_iter().map(|damaged| damaged.problem));
@@ -275,7 +275,7 @@ impl RestoreService {
         if past.snapshot.collection(id).is_some() {
             return Ok(None);
         }
-        let snapshots = self.parts.catalog.collection_snapshots(Some(id)).await?;
+        let snapshots = self.catalog.collection_snapshots(Some(id)).await?;
         let names: Vec<String> = snapshots.into_iter().map(|it| it.name).collect();
         Ok((!names.is_empty()).then(|| {
             format!(
@@ -331,15 +331,14 @@ impl RestoreService {
         let Some(base) = bases.first().filter(|_| since <= until) else {
             return Ok(found);
         };
-        let base = self.window.history.base(*base).await?;
+        let base = self.history.base(*base).await?;
         let channels: BTreeSet<ChannelId> = meta.shards.iter().copied().collect();
         for channel in channels {
             let mut records = self
                 .records(channel, vec![(meta.id, base.checkpoint(channel))], until)
                 .await?;
             'channel: while let Some(batch) = records.next_batch().await.map_err(gap_as_damage)? {
-                let decoder =
-                    Decoder::for_collections(self.parts.store.keys(), &batch, &[meta.id]).await;
+                let decoder = Decoder::for_collections(self.store.keys(), &batch, &[meta.id]).await;
                 for entry in &batch {
                     match decoder.decode(channel, entry)? {
                         record if record.ts() > until => break 'channel,

@@ -12,19 +12,19 @@ use holdfast_storage::{
 };
 use holdfast_types::{Code, Coded, CollectionId, Failure, ShardId, Timestamp};
 
-use crate::RestoreService;
+use super::Window;
 
-impl RestoreService {
+impl Window {
     /// Completes the bases, and returns since when the history has every change that other sites have made.
     pub(super) async fn complete_followed(
         &self,
         snapshot: &CatalogSnapshot,
     ) -> Result<Timestamp, LoadError> {
-        let history = &self.window.history;
+        let history = &self.history;
         let Some(topology) = snapshot.topology() else {
             return Ok(Timestamp::ZERO);
         };
-        let now = self.wall_clock().max(snapshot.last_change().next());
+        let now = Timestamp::from_unix_ms(self.clock.unix_ms()).max(snapshot.last_change().next());
         let since = history.complete_since(topology, now).await?;
         self.complete_restored(snapshot).await?;
         Ok(since)
@@ -39,8 +39,8 @@ impl RestoreService {
         if snapshot.topology().is_none() {
             return Ok(());
         }
-        let completed = &mut *self.window.completed.lock().await;
-        let listing = self.window.history.list().await?;
+        let completed = &mut *self.completed.lock().await;
+        let listing = self.history.list().await?;
         let mut firsts: Vec<Entry> = listing.bases().collect();
         firsts.dedup_by_key(|base| base.kind);
         let firsts: BTreeSet<Entry> = firsts.into_iter().collect();
@@ -68,7 +68,7 @@ impl RestoreService {
         id: CollectionId,
         first: Entry,
     ) -> Result<bool, LoadError> {
-        let history = &self.window.history;
+        let history = &self.history;
         let last = listing
             .changes(Subject::Collection(id), Timestamp::ZERO)
             .last();
@@ -111,7 +111,7 @@ impl RestoreService {
     ) -> Result<(), Failure> {
         let mut absent: Vec<ShardId> = meta.shard_ids().collect();
         absent.retain(|shard| !base.manifests().contains_key(shard));
-        let may_have_followed = self.parts.catalog.snapshot().topology().is_some();
+        let may_have_followed = self.catalog.snapshot().topology().is_some();
         if absent.is_empty() || !meta.is_restored() || !may_have_followed {
             return Ok(());
         }
@@ -130,7 +130,7 @@ impl RestoreService {
         let purged = listing.purged(meta.id);
         let first = earlier.iter().find(|it| it.kind == own && it.ts >= purged);
         if let Some(first) = first {
-            self.window.history.base(*first).await?;
+            self.history.base(*first).await?;
         }
         Ok(())
     }
@@ -143,7 +143,7 @@ impl RestoreService {
         mut shards: Vec<ShardId>,
         later: &[Entry],
     ) -> Result<bool, LoadError> {
-        let history = &self.window.history;
+        let history = &self.history;
         for place in 0..=later.len() {
             let read = match later.get(place) {
                 Some(entry) => history.base(*entry).await,

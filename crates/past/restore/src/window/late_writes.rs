@@ -6,9 +6,9 @@ use holdfast_history::{Change, Decoder};
 use holdfast_meta::CollectionMeta;
 use holdfast_types::{ChannelId, Failure, Lsn, Timestamp};
 
-use crate::RestoreService;
+use super::Window;
 
-impl RestoreService {
+impl Window {
     /// Counts the log records that have changed rows of a collection after `since`. `starts` has a
     /// position before that moment for each of its channels.
     ///
@@ -26,7 +26,7 @@ impl RestoreService {
             let wanted = vec![(meta.id, start)];
             let mut records = self.records(channel, wanted, self.hlc.next()).await?;
             while let Some(batch) = records.next_batch().await? {
-                let keys = self.parts.store.keys();
+                let keys = self.store.keys();
                 let decoder = Decoder::for_collections(keys, &batch, &[meta.id]).await;
                 for entry in &batch {
                     let record = decoder.decode(channel, entry)?;

@@ -7,8 +7,11 @@ use holdfast_meta::CollectionMeta;
 use holdfast_storage::history::{Entry, Kind, Subject, Takeover};
 use holdfast_types::{Code, CollectionId, Failure, Timestamp};
 
-use super::moments::{Before, Past};
-use crate::{RestoreService, backups::is_name_of_state};
+use super::{
+    Window,
+    moments::{Before, Past},
+};
+use crate::kept_names::is_name_of_state;
 
 /// The life of a collection under one id. A restore starts a new incarnation.
 pub(super) struct Incarnation {
@@ -59,7 +62,7 @@ impl Past {
     }
 }
 
-impl RestoreService {
+impl Window {
     /// The collections that have stood in the place of this one, whether they exist or not.
     ///
     /// # Errors
@@ -72,7 +75,7 @@ impl RestoreService {
             Err(none) if none.code == Code::SnapshotTooOld => None,
             past => Some(past?),
         };
-        let catalog = &self.parts.catalog;
+        let catalog = &self.catalog;
         let mut unvisited = Box::pin(self.dropped_predecessors(meta.id)).await?;
         unvisited.push(meta.id);
         // A kept collection outlasts the history, and the record that an undo or a drop removes.
@@ -114,7 +117,7 @@ impl RestoreService {
             Err(none) if none.code == Code::SnapshotTooOld => return Ok(Vec::new()),
             past => past?,
         };
-        let catalog = &self.parts.catalog;
+        let catalog = &self.catalog;
         let mut dropped = Vec::new();
         let mut next = self.incarnation(&past, id).await?;
         while let Some(found) = next {
@@ -208,7 +211,7 @@ impl RestoreService {
         past: &Past,
         new: &Incarnation,
     ) -> Result<Timestamp, Failure> {
-        let history = &self.window.history;
+        let history = &self.history;
         let id = new.meta.id;
         let ts = new.published().unwrap_or_default();
         let kind = Kind::Base(Some(id));

@@ -3,16 +3,11 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt, stream};
-use holdfast_backup::{BackedUpState, ExportedCollection};
-use holdfast_meta::{CatalogSnapshot, CollectionMeta, DatabaseMeta, Definition};
-use holdfast_storage::{
-    gc::Pin,
-    history::{Inventory, Listing, Subject},
-};
-use holdfast_types::{Code, CollectionId, Failure, Timestamp, backup::Logins};
+use holdfast_meta::{CatalogSnapshot, CollectionMeta, Definition};
+use holdfast_storage::history::{Inventory, Listing, Subject};
+use holdfast_types::{Code, CollectionId, Failure, Timestamp};
 
-use super::{READS, WINDOW};
-use crate::{RestoreService, backups::PinnedState};
+use super::{READS, WINDOW, Window};
 
 /// The catalog, and the history that leads to it.
 pub(super) struct Past {
@@ -32,13 +27,13 @@ pub(super) struct Past {
 /// A collection before one of its changes; `None` if it did not exist.
 pub(super) type Before = (Timestamp, Option<CollectionMeta>);
 
-impl RestoreService {
+impl Window {
     /// The present catalog and its history.
     ///
     /// # Errors
     /// No window is kept; or a store is unreachable.
     pub(super) async fn past(&self) -> Result<Past, Failure> {
-        let (snapshot, now) = self.present().await?;
+        let (snapshot, now) = self.exports.present().await?;
         self.past_of(snapshot, now).await
     }
 
@@ -50,9 +45,9 @@ impl RestoreService {
     ) -> Result<Past, Failure> {
         let complete_since = Box::pin(self.complete_followed(&snapshot)).await?;
         // List after taking the snapshot, so that the listing has all of the snapshot's changes.
-        let (listing, inventory) = self.window.history.list_expected().await?;
+        let (listing, inventory) = self.history.list_expected().await?;
         let oldest = listing.oldest_base().ok_or_else(|| {
-            let problem = if self.parts.recovery.window.is_zero() {
+            let problem = if self.recovery.window.is_zero() {
                 format!("no recovery window is kept: {WINDOW} is zero")
             } else {
                 "the recovery window has not begun: history/ has no base".to_owned()
@@ -87,7 +82,7 @@ impl RestoreService {
 
     /// A collection before its change at `ts`.
     pub(super) async fn before(&self, id: CollectionId, ts: Timestamp) -> Result<Before, Failure> {
-        let history = &self.window.history;
+        let history = &self.history;
         Ok(
             match history
                 .definition_before(Subject::Collection(id), ts)
@@ -118,12 +113,13 @@ impl RestoreService {
             let problem = format!("nothing is kept of collection {name}: its {WINDOW} is zero");
             return Err(Failure::new(Code::SnapshotTooOld, problem));
         }
-        let limits = changes.iter().map(|(ts, before)| match before {
-            Some(before) => earlier(*ts, self.window_of(before)),
-            None => *ts,
-        });
-        let limits = limits.chain([past.listing.purged(meta.id)]);
-        Ok(limits.fold(past.begin.max(self.start_of_window(window)), Timestamp::max))
+        let windows = changes
+            .iter()
+            .map(|(ts, before)| (*ts, before.as_ref().map(|it| self.window_of(it))));
+        let kept_from = past.begin.max(past.listing.purged(meta.id));
+        Ok(never_expired_from(windows)
+            .max(kept_from)
+            .max(self.start_of_window(window)))
     }
 
     /// [`Self::begin_of`], or later if this site has missed changes while it was a standby.
@@ -158,32 +154,13 @@ impl RestoreService {
         let window = format!("the recovery window of collection {}", meta.name);
         Err(outside(at, &window, begin))
     }
+}
 
-    /// Builds a pinned state without users, because a restore to a moment never brings back old
-    /// privileges.
-    pub(super) async fn pinned_state(
-        &self,
-        ts: Timestamp,
-        databases: Vec<Arc<DatabaseMeta>>,
-        collections: Vec<ExportedCollection>,
-        pins: Vec<Pin>,
-    ) -> Result<PinnedState, Failure> {
-        let state = BackedUpState {
-            ts,
-            release: self.parts.release.clone(),
-            databases: self.with_present_keys(databases),
-            collections,
-            logins: Logins::Unknown,
-            users: None,
-            next_id: self.parts.catalog.next_id().await?,
-            server: None,
-        };
-        Ok(PinnedState {
-            state,
-            pins,
-            left_out: Vec::new(),
-        })
-    }
+/// The first moment that no earlier window of a collection has let expire. Each change comes with the
+/// window that the collection had until then, or with `None` if the change created it.
+fn never_expired_from(changes: impl Iterator<Item = (Timestamp, Option<Duration>)>) -> Timestamp {
+    let starts = changes.map(|(ts, window)| earlier(ts, window.unwrap_or_default()));
+    starts.max().unwrap_or_default()
 }
 
 /// The timestamp that lies `by` before `ts`.
@@ -201,4 +178,46 @@ pub(super) fn outside(at: Timestamp, window: &str, begin: Timestamp) -> Failure 
             "{at} is outside {window}, which begins after {begin}: choose a later time, or restore a backup"
         ),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_longer_window_does_not_bring_back_what_had_expired() {
+        // The case, each change with the window before it, and the first moment. All are in ms.
+        let rows = [
+            ("no change", vec![], 0),
+            ("created", vec![(50, None)], 50),
+            (
+                "a short window was extended",
+                vec![(50, None), (90, Some(10))],
+                80,
+            ),
+            (
+                "and extended again",
+                vec![(90, Some(10)), (95, Some(40))],
+                80,
+            ),
+            (
+                "longer than its life",
+                vec![(50, None), (90, Some(500))],
+                50,
+            ),
+        ];
+        for (name, changes, first) in rows {
+            let changes = changes.into_iter().map(|(ms, window)| {
+                (
+                    Timestamp::from_unix_ms(ms),
+                    window.map(Duration::from_millis),
+                )
+            });
+            assert_eq!(
+                never_expired_from(changes),
+                Timestamp::from_unix_ms(first),
+                "{name}"
+            );
+        }
+    }
 }

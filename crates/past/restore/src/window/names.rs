@@ -9,10 +9,9 @@ use holdfast_storage::history::Subject;
 use holdfast_types::{Code, Coded, DatabaseId, Failure, Timestamp};
 
 use super::{
-    READS,
+    READS, Window,
     moments::{Past, outside},
 };
-use crate::RestoreService;
 
 /// The databases and collections at a moment.
 pub(super) struct CatalogAt {
@@ -145,7 +144,7 @@ impl Past {
     }
 }
 
-impl RestoreService {
+impl Window {
     /// The catalog at a moment of the window.
     ///
     /// # Errors
@@ -171,7 +170,7 @@ impl RestoreService {
         for (subject, _) in past.listing.changed() {
             let next = past.listing.changes(subject, at).next();
             reads.extend(next.map(|ts| async move {
-                let before = self.window.history.key_before(subject, ts).await;
+                let before = self.history.key_before(subject, ts).await;
                 (subject, ts, before)
             }));
         }

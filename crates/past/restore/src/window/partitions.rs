@@ -5,10 +5,10 @@ use std::sync::Arc;
 use holdfast_meta::{CollectionMeta, PartitionMeta};
 use holdfast_types::{Code, DatabaseId, Failure, Timestamp};
 
-use super::{dropped::last_write, moments::Past, replay::Target};
-use crate::{RestoreService, backups::PinnedState};
+use super::{Window, dropped::last_write, moments::Past, replay::Target};
+use crate::exports::PinnedState;
 
-impl RestoreService {
+impl Window {
     /// A collection as it would be now if a partition had not been dropped. So rows of it whose keys
     /// were written or deleted since stay gone.
     ///
@@ -38,7 +38,7 @@ impl RestoreService {
             rows = replayed.pop().map(|found| found.manifests);
             pins.extend(kept);
         }
-        let (mut whole, kept) = self.export(Arc::clone(present), past.now).await?;
+        let (mut whole, kept) = self.exports.export(Arc::clone(present), past.now).await?;
         pins.extend(kept);
         for (manifest, more) in whole.manifests.iter_mut().zip(rows.unwrap_or_default()) {
             match (manifest, more) {
@@ -53,7 +53,8 @@ impl RestoreService {
             .rposition(|it| it.created <= dropped.created);
         partitions.insert(place.unwrap_or(0) + 1, dropped);
         let databases = vec![Arc::clone(past.snapshot.database(database)?)];
-        self.pinned_state(past.now, databases, vec![whole], pins)
+        self.exports
+            .pinned_state(past.now, databases, vec![whole], pins)
             .await
     }
 

@@ -16,7 +16,8 @@ use holdfast_storage::{
 };
 use holdfast_types::{ChannelId, Code, Coded, CollectionId, Failure, Timestamp};
 
-use crate::{RestoreService, window::WINDOW};
+use super::Window;
+use crate::window::WINDOW;
 
 /// Interval between checks of whether a base is due.
 const BASE_PERIOD: Duration = Duration::from_secs(60);
@@ -38,10 +39,10 @@ pub(super) struct Written {
 }
 
 #[async_trait]
-impl ChangeRecorder for RestoreService {
+impl ChangeRecorder for Window {
     async fn record(&self, changes: &[DefinitionChange]) -> Result<Option<Timestamp>, Failure> {
         let preparing = Box::pin(async {
-            let mut written = self.window.written.lock().await;
+            let mut written = self.written.lock().await;
             let bases = self.bases_for(changes, &mut written).await?;
             Ok((written, bases))
         });
@@ -58,8 +59,7 @@ impl ChangeRecorder for RestoreService {
 
     fn date(&self, changes: &[DefinitionChange]) -> Timestamp {
         // Another site may have made the last change.
-        self.hlc
-            .observe(self.parts.catalog.snapshot().last_change());
+        self.hlc.observe(self.catalog.snapshot().last_change());
         let existing = changes
             .iter()
             .filter_map(|c| c.before.as_ref()?.collection());
@@ -73,7 +73,7 @@ impl ChangeRecorder for RestoreService {
     }
 }
 
-impl RestoreService {
+impl Window {
     /// Writes bases until `shutdown`.
     pub(crate) async fn write_bases(&self, shutdown: &Shutdown) {
         let mut is_first = true;
@@ -102,12 +102,10 @@ impl RestoreService {
     /// its beginning, and its inventory. Runs at every start, because an earlier release may have
     /// run in between, after a rollback.
     async fn protect_history(&self) -> Result<(), Failure> {
-        let history = &self.window.history;
+        let history = &self.history;
         history.copy_oldest_base().await;
         self.note_beginning(&history.list().await?).await?;
-        let changes = history
-            .build_inventory(&self.parts.catalog.snapshot())
-            .await?;
+        let changes = history.build_inventory(&self.catalog.snapshot()).await?;
         if changes > 0 {
             tracing::info!(
                 changes,
@@ -122,33 +120,33 @@ impl RestoreService {
     /// # Errors
     /// A store is unreachable. A restore then replays more of the archive.
     pub async fn write_base(&self) -> Result<(), Failure> {
-        let snapshot = self.parts.catalog.snapshot();
-        let is_wanted = !self.parts.recovery.window.is_zero()
+        let snapshot = self.catalog.snapshot();
+        let is_wanted = !self.recovery.window.is_zero()
             || snapshot.collections().any(|meta| self.has_window(meta));
         if !is_wanted {
             return Ok(());
         }
         let writing = Box::pin(async {
-            let mut guard = self.window.written.lock().await;
+            let mut guard = self.written.lock().await;
             let written = &mut *guard;
             self.has_base(written).await?;
             self.write_full_base(written).await?;
             drop(guard);
             self.complete_followed(&snapshot).await.map(drop)
         });
-        Ok(self.parts.store.unless_down(STORE_WAIT, writing).await?)
+        Ok(self.store.unless_down(STORE_WAIT, writing).await?)
     }
 
     /// Waits for the bases that are being written.
     pub(crate) async fn wait_for_bases(&self) {
-        drop(self.window.written.lock().await);
+        drop(self.written.lock().await);
     }
 
     async fn unless_store_is_down<T>(
         &self,
         work: BoxFuture<'_, Result<T, LoadError>>,
     ) -> Result<T, Failure> {
-        let done = self.parts.store.unless_down(STORE_WAIT, work).await;
+        let done = self.store.unless_down(STORE_WAIT, work).await;
         done.map_err(|error| match error {
             LoadError::Storage(error) => {
                 let problem = error.to_failure().message;
@@ -168,7 +166,7 @@ impl RestoreService {
             let mut after = changes
                 .iter()
                 .filter_map(|c| c.after.as_ref()?.collection());
-            if self.parts.recovery.window.is_zero() && !after.any(|meta| self.has_window(meta)) {
+            if self.recovery.window.is_zero() && !after.any(|meta| self.has_window(meta)) {
                 return Ok(None);
             }
             self.write_full_base(written).await?;
@@ -187,7 +185,7 @@ impl RestoreService {
         changes: &[DefinitionChange],
         bases: Vec<(CollectionId, Base)>,
     ) -> Result<Timestamp, LoadError> {
-        let history = &self.window.history;
+        let history = &self.history;
         let ts = self.date(changes);
         let bases = bases.iter();
         let bases = bases.map(|(id, base)| history.write_base(ts, Some(*id), base));
@@ -209,7 +207,7 @@ impl RestoreService {
         &self,
         change: &DefinitionChange,
     ) -> Result<Option<(CollectionId, Base)>, LoadError> {
-        let history = &self.window.history;
+        let history = &self.history;
         let before = change.before.as_ref().and_then(Definition::collection);
         let after = change.after.as_ref().and_then(Definition::collection);
         let (id, base) = match (before, after) {
@@ -267,10 +265,7 @@ impl RestoreService {
     async fn observe_channels(&self, meta: &CollectionMeta) -> Result<(), String> {
         let channels: BTreeSet<ChannelId> = meta.shards.iter().copied().collect();
         let asked = channels.iter().map(|channel| {
-            let point = self
-                .parts
-                .streams
-                .point_of_channel(*channel, Timestamp::ZERO);
+            let point = self.streams.point_of_channel(*channel, Timestamp::ZERO);
             tokio::time::timeout(CHANNEL_WAIT, point)
         });
         let asked: Vec<_> = asked.collect();
@@ -292,21 +287,20 @@ impl RestoreService {
         if let Some(known) = written.has_base {
             return Ok(known);
         }
-        let listing = self.window.history.list().await?;
+        let listing = self.history.list().await?;
         // Timestamps continue after those of earlier coordinators, whatever their clocks showed.
         self.hlc.observe(listing.newest());
         Ok(*written.has_base.insert(listing.oldest_base().is_some()))
     }
 
     async fn write_full_base(&self, written: &mut Written) -> Result<(), LoadError> {
-        let history = &self.window.history;
+        let history = &self.history;
         let base = history.present_base(None).await?;
         if written.last.as_ref() == Some(&base) {
             return Ok(());
         }
         // The base must be later than any drop by another site that it reflects.
-        self.hlc
-            .observe(self.parts.catalog.snapshot().last_change());
+        self.hlc.observe(self.catalog.snapshot().last_change());
         // Set this before the put, which may take effect even if it fails.
         written.has_base = Some(true);
         history.write_base(self.hlc.next(), None, &base).await?;

@@ -3,9 +3,9 @@
 use holdfast_history::Reader;
 use holdfast_types::{ChannelId, Code, CollectionId, Failure, Lsn, Timestamp};
 
-use crate::RestoreService;
+use super::Window;
 
-impl RestoreService {
+impl Window {
     /// The records of some collections, each after a position, at least up to `until`. From now on,
     /// all records of the channel are later than that.
     pub(super) async fn records(
@@ -14,17 +14,15 @@ impl RestoreService {
         wanted: Vec<(CollectionId, Lsn)>,
         until: Timestamp,
     ) -> Result<Reader, Failure> {
-        let end = self.parts.streams.point_of_channel(channel, until).await?;
-        let archive = self.window.history.archive(channel).await?;
+        let end = self.streams.point_of_channel(channel, until).await?;
+        let archive = self.history.archive(channel).await?;
         let after = wanted
             .iter()
             .map(|(_, after)| *after)
             .min()
             .unwrap_or_default();
         let archive = archive.for_collections(wanted);
-        let reader = Reader::new(&self.parts.wal, channel, after.next(), async {
-            Ok(archive)
-        });
+        let reader = Reader::new(&self.wal, channel, after.next(), async { Ok(archive) });
         Ok(reader.until(end.lsn))
     }
 }

@@ -26,8 +26,7 @@ use holdfast_types::{ChannelId, Code, CollectionId, Failure, ShardId, Timestamp}
 use holdfast_wal::WalEntry;
 
 use self::shard::{Output, ShardReplay};
-use super::{READS, records::gap_as_damage};
-use crate::RestoreService;
+use super::{READS, Window, records::gap_as_damage};
 
 /// Rows in memory may take the memory budget divided by this, and twice as much again while they are
 /// written.
@@ -50,7 +49,7 @@ pub(super) struct Target {
 /// The shards on one channel, by collection.
 type Shards = BTreeMap<CollectionId, Vec<ShardReplay>>;
 
-impl RestoreService {
+impl Window {
     /// Replays the `targets`. Returns their exported states in the same order, and the pins on
     /// their objects.
     ///
@@ -62,12 +61,12 @@ impl RestoreService {
         listing: &Listing,
         targets: &[Target],
     ) -> Result<(Vec<ExportedCollection>, Vec<Pin>), Failure> {
-        let _until_pinned = self.space.pinning.read().await;
+        let _until_pinned = self.pinning.begin().await;
         let mut pins = Vec::new();
         let mut bases = BTreeMap::new();
         let mut channels: BTreeMap<ChannelId, Shards> = BTreeMap::new();
         for target in targets {
-            let catalog = self.parts.catalog.snapshot();
+            let catalog = self.catalog.snapshot();
             catalog.check_complete_at(&target.meta, target.at)?;
             let shards = self.start(listing, target, &mut bases, &mut pins).await;
             let shards =
@@ -80,9 +79,9 @@ impl RestoreService {
         // Use a separate pool, so that searches are not slowed down.
         let pool = CpuPool::new(1).map_err(|e| Failure::internal(e.to_string()))?;
         let mut output = Output {
-            parts: &self.parts,
+            window: self,
             pool: &pool,
-            pins: &self.pins,
+            pins: &self.pinning.pins,
             kept: pins,
             reserved: Vec::new(),
         };
@@ -111,7 +110,7 @@ impl RestoreService {
         bases: &mut BTreeMap<Entry, Arc<Base>>,
         pins: &mut Vec<Pin>,
     ) -> Result<Vec<ShardReplay>, Failure> {
-        let history = &self.window.history;
+        let history = &self.history;
         let meta = &target.meta;
         for entry in listing.bases_of(meta.id, target.base_until) {
             let base = match bases.get(&entry) {
@@ -134,7 +133,7 @@ impl RestoreService {
             let mut shards = Vec::new();
             for (id, manifest) in meta.shard_ids().zip(manifests) {
                 if let Some(manifest) = &manifest {
-                    pins.push(self.pins.manifest(manifest));
+                    pins.push(self.pinning.pins.manifest(manifest));
                     self.check_kept(manifest).await?;
                 }
                 let checkpoint = base.checkpoint(meta.shards[id.index as usize]);
@@ -153,7 +152,7 @@ impl RestoreService {
 
     /// Refuses a manifest whose objects were deleted while the window was shorter.
     async fn check_kept(&self, manifest: &Manifest) -> Result<(), Failure> {
-        let store = &self.parts.store;
+        let store = &self.store;
         let looks: Vec<_> = manifest.paths().map(|path| store.size(path)).collect();
         let sizes: Vec<Option<u64>> = stream::iter(looks).buffered(READS).try_collect().await?;
         match manifest.paths().zip(sizes).find(|(_, size)| size.is_none()) {
@@ -178,7 +177,7 @@ impl RestoreService {
             .filter_map(|(id, its)| Some((*id, its.iter().map(ShardReplay::after).min()?)))
             .collect();
         let until = latest(&shards);
-        let mut memory = self.parts.budget.charge(MemoryKind::Build, 0);
+        let mut memory = self.budget.charge(MemoryKind::Build, 0);
         let mut records = self.records(channel, wanted, until).await?;
         while let Some(batch) = records.next_batch().await.map_err(gap_as_damage)? {
             let replaying = self.replay_batch(channel, &batch, &mut shards, &mut memory, output);
@@ -200,9 +199,9 @@ impl RestoreService {
         // Replay this shard alone: another shard would get only the records that it shares with
         // this one.
         let mut alone = Shards::from([(shard.id.collection, vec![shard])]);
-        let mut memory = self.parts.budget.charge(MemoryKind::Build, 0);
+        let mut memory = self.budget.charge(MemoryKind::Build, 0);
         for entry in &parked {
-            let batch = parked_records(&self.parts.store, entry).await?;
+            let batch = parked_records(&self.store, entry).await?;
             Box::pin(self.replay_batch(channel, &batch, &mut alone, &mut memory, output)).await?;
         }
         let mut shard = alone.into_values().flatten().next().expect("it has one");
@@ -227,7 +226,7 @@ impl RestoreService {
             .map(<[_]>::to_vec)
             .collect();
         for run in runs {
-            let decoder = Decoder::for_collections(self.parts.store.keys(), &run, &wanted).await;
+            let decoder = Decoder::for_collections(self.store.keys(), &run, &wanted).await;
             self.fetch_import(&decoder, channel, &run[0], shards, output.pool)
                 .await?;
             let mut taken = std::mem::take(shards);
@@ -241,7 +240,7 @@ impl RestoreService {
                 memory.resize(shards.values().flatten().map(ShardReplay::bytes).sum());
                 let largest = shards.values_mut().flatten().max_by_key(|s| s.bytes());
                 match largest {
-                    Some(shard) if memory.bytes() > self.parts.budget.total() / BUDGET_DIVISOR => {
+                    Some(shard) if memory.bytes() > self.budget.total() / BUDGET_DIVISOR => {
                         shard.write(output).await?;
                     }
                     _ => break,
@@ -274,8 +273,7 @@ impl RestoreService {
                     && shard.needs(entry.lsn, &change)
                     && shard.keeps_rows(part)
                 {
-                    let rows =
-                        imported_rows(&self.parts.store, pool, &import.segments, &shard.meta);
+                    let rows = imported_rows(&self.store, pool, &import.segments, &shard.meta);
                     shard.imported.insert(part.partition, rows.await?);
                 }
             }

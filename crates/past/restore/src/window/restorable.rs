@@ -2,8 +2,10 @@
 //! window says which moments are allowed; this module also checks the files and records that their
 //! replays need.
 
-use std::collections::{BTreeMap, HashSet, btree_map};
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, HashSet, btree_map},
+    sync::Arc,
+};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_proto::backup::BackupReport;
@@ -15,9 +17,9 @@ use holdfast_storage::{
 use holdfast_types::{ChannelId, Code, Failure, Lsn, Timestamp};
 
 use super::{
-    READS, lineage::Incarnation, moments::Past, records::gap_as_damage, states::concerns_one,
+    READS, Window, lineage::Incarnation, moments::Past, records::gap_as_damage,
+    states::concerns_one,
 };
-use crate::RestoreService;
 
 /// What the checks of later bases have found.
 #[derive(Default)]
@@ -28,7 +30,7 @@ struct Found {
     starts: BTreeMap<u32, Lsn>,
 }
 
-impl RestoreService {
+impl Window {
     /// Returns the earliest moment from which a collection can be restored without gaps. If that is
     /// after the start of its window, adds the reason to `report`.
     ///
@@ -89,8 +91,8 @@ impl RestoreService {
         entry: Entry,
         found: &mut Found,
     ) -> Result<(), Failure> {
-        let history = &self.window.history;
-        let store = &self.parts.store;
+        let history = &self.history;
+        let store = &self.store;
         let base = history.base(entry).await?;
         Box::pin(self.check_first_rows(&past.listing, &it.meta, entry, &base)).await?;
         let shards: Vec<_> = it.meta.shard_ids().zip(it.meta.shards.clone()).collect();

@@ -10,8 +10,7 @@ use holdfast_storage::{
 };
 use holdfast_types::{ChannelId, Code, Coded, CollectionId, DatabaseId, Failure, Lsn, Timestamp};
 
-use super::recording::Written;
-use crate::RestoreService;
+use super::{Window, recording::Written};
 
 /// A collection that exists, or whose drop is in the history.
 #[derive(Clone, Debug)]
@@ -127,7 +126,7 @@ impl Retention {
     }
 }
 
-impl RestoreService {
+impl Window {
     /// Prunes the history, also of what precedes `cut`, and returns what garbage collection has to
     /// keep. With [`Timestamp::MAX`] no history is left.
     ///
@@ -136,7 +135,7 @@ impl RestoreService {
     pub(crate) async fn keep_window(&self, cut: Timestamp) -> Result<Retention, Failure> {
         // Complete restored collections before their first bases are pruned. Only log a failure: a
         // full disk must not stop garbage collection.
-        let snapshot = self.parts.catalog.snapshot();
+        let snapshot = self.catalog.snapshot();
         if let Err(error) = Box::pin(self.complete_restored(&snapshot)).await {
             tracing::warn!(%error, "the bases of restored collections could not be completed");
         }
@@ -148,26 +147,29 @@ impl RestoreService {
         // its beginning is removed.
         let gives_up = loses_all || cut > Timestamp::ZERO;
         // On a full disk this may succeed only after the pruning.
-        let must_forget = gives_up && self.window.history.forget_beginning().await.is_err();
+        let must_forget = gives_up && self.history.forget_beginning().await.is_err();
         let pruned = self
-            .window
             .history
-            .prune(kept.listing, horizons, self.wall_clock())
+            .prune(
+                kept.listing,
+                horizons,
+                Timestamp::from_unix_ms(self.clock.unix_ms()),
+            )
             .await;
         if loses_all {
-            *self.window.written.lock().await = Written::default();
+            *self.written.lock().await = Written::default();
         }
         if cut > Timestamp::ZERO {
-            *self.window.listed.lock() = None;
+            *self.listed.lock() = None;
         }
         // On a full disk this may fail, and garbage has to be collected all the more.
-        if let Err(error) = self.window.history.prune_inventory().await {
+        if let Err(error) = self.history.prune_inventory().await {
             tracing::warn!(%error, "the inventory of the history could not be pruned yet; it is tried again");
         }
         kept.listing = pruned?;
         let noting = async {
             if must_forget {
-                self.window.history.forget_beginning().await?;
+                self.history.forget_beginning().await?;
             }
             self.note_beginning(&kept.listing).await
         };
@@ -216,9 +218,9 @@ impl RestoreService {
     /// Ends a collection's history at the current time. If the collection still exists, it gets a
     /// new base at which its history starts again.
     pub(crate) async fn record_purge(&self, id: CollectionId) -> Result<Timestamp, Failure> {
-        let history = &self.window.history;
-        let _in_order = self.window.written.lock().await;
-        let base = if self.parts.catalog.snapshot().collection(id).is_some() {
+        let history = &self.history;
+        let _in_order = self.written.lock().await;
+        let base = if self.catalog.snapshot().collection(id).is_some() {
             Some(history.present_base(Some(id)).await?)
         } else {
             None
@@ -228,7 +230,7 @@ impl RestoreService {
             history.write_base(ts, Some(id), &base).await?;
         }
         history.write_purge(ts, id).await?;
-        *self.window.listed.lock() = None;
+        *self.listed.lock() = None;
         Ok(ts)
     }
 
@@ -237,7 +239,7 @@ impl RestoreService {
         (!window.is_zero()).then(|| {
             // Soon after a start, the clock may be far ahead without having jumped. Trusting it
             // would let the whole history expire.
-            if self.parts.clock.is_proven(window) {
+            if self.clock.is_proven(window) {
                 self.start_of_window(window)
             } else {
                 Timestamp::ZERO
@@ -247,7 +249,7 @@ impl RestoreService {
 
     /// The earliest moment that the history must still have, if it ever had it.
     pub(crate) fn first_wanted_moment(&self) -> Timestamp {
-        let window = self.parts.recovery.window;
+        let window = self.recovery.window;
         if window.is_zero() {
             return Timestamp::MAX;
         }
@@ -257,8 +259,7 @@ impl RestoreService {
     /// Remembers where the history begins, so that the scrub notices its loss.
     pub(super) async fn note_beginning(&self, listing: &Listing) -> Result<(), Failure> {
         if let Some(oldest) = listing.oldest_base() {
-            self.window
-                .history
+            self.history
                 .note_beginning(oldest.ts, self.first_wanted_moment())
                 .await?;
         }
@@ -268,13 +269,13 @@ impl RestoreService {
     /// Lists the history, and computes each collection's earliest moment to keep, which is never
     /// before `cut`.
     async fn horizons(&self, cut: Timestamp) -> Result<Retention, Failure> {
-        let earlier = self.parts.catalog.snapshot();
+        let earlier = self.catalog.snapshot();
         // A collection whose drop can't be read from the history keeps its files, because that
         // object may be repaired.
-        let listing = self.window.history.list_repairable().await?;
+        let listing = self.history.list_repairable().await?;
         // Take the snapshot after the listing and between changes, so that it has the outcome of
         // every listed change.
-        let (snapshot, ()) = self.parts.catalog.at_rest(|| ()).await;
+        let (snapshot, ()) = self.catalog.at_rest(|| ()).await;
         let mut collections = HashMap::new();
         for (subject, at) in listing.changed() {
             if let Subject::Collection(id) = subject
@@ -283,7 +284,7 @@ impl RestoreService {
                 collections.extend(self.retained_after_drop(id, at).await?.map(|it| (id, it)));
             }
         }
-        self.window.dropped.lock().clone_from(&collections);
+        self.dropped.lock().clone_from(&collections);
         // The listing may lack a drop that was made meanwhile, so that collection counts as existing.
         collections.extend(
             earlier
@@ -297,7 +298,7 @@ impl RestoreService {
             let own = *known.entry(window).or_insert_with(|| self.horizon(window));
             horizon_after_cut(own, cut)
         };
-        let default = self.parts.recovery.window;
+        let default = self.recovery.window;
         for (id, it) in &mut collections {
             let horizon_min = it.horizon_min(default, listing.purged(*id));
             let own = horizon(it.window).map(|ts| ts.max(horizon_min));
@@ -329,13 +330,12 @@ impl RestoreService {
         at: Timestamp,
     ) -> Result<Option<Retained>, Failure> {
         let dropped = Some(at);
-        let known = self.window.dropped.lock().get(&id).cloned();
+        let known = self.dropped.lock().get(&id).cloned();
         // An entry without a name comes from a damaged definition. Reusing it would hide a repair.
         if let Some(known) = known.filter(|it| it.dropped == dropped && it.name.is_some()) {
             return Ok(Some(known));
         }
         match self
-            .window
             .history
             .definition_before(Subject::Collection(id), at)
             .await
@@ -354,8 +354,8 @@ impl RestoreService {
             // every channel with the server's window, or its records and files would be deleted.
             Err(error) if error.code() == Code::Corrupt => Ok(Some(Retained {
                 name: None,
-                channels: self.parts.channels.now(),
-                window: self.parts.recovery.window,
+                channels: self.channels.now(),
+                window: self.recovery.window,
                 created: Timestamp::ZERO,
                 dropped,
                 horizon: None,
@@ -366,7 +366,7 @@ impl RestoreService {
 
     /// Fills in what the bases need, and returns the errors of damaged bases and manifests.
     async fn read_bases(&self, kept: &mut Retention) -> Result<Vec<LoadError>, Failure> {
-        let history = &self.window.history;
+        let history = &self.history;
         let (mut needs, damage) = history.needs(&kept.listing, kept.first_bases()).await?;
         // A replay writes objects under its collection's id. Without proof of the drop, those of a
         // dropped collection would stay forever.

@@ -9,10 +9,11 @@ use holdfast_proto::backup::BackupScope;
 use holdfast_storage::{gc::Pin, history::Subject};
 use holdfast_types::{Code, DatabaseId, Failure, Timestamp};
 
-use super::{moments::Past, names::CatalogAt, replay::Target};
+use super::{Window, moments::Past, names::CatalogAt, replay::Target};
 use crate::{
-    RestoreService, STORE_WAIT,
-    backups::{PinnedState, Selection, select},
+    STORE_WAIT,
+    exports::{PinnedState, Selection, select},
+    repairs::Repairs,
 };
 
 /// A moment that has passed.
@@ -43,7 +44,7 @@ impl Gathered {
     }
 }
 
-impl RestoreService {
+impl Window {
     /// The collection that a name [means](CatalogAt::resolve) at `at`, as it was then, and the name
     /// that a restore in place gives it. Its objects are in the server's own store.
     ///
@@ -55,14 +56,15 @@ impl RestoreService {
         &self,
         name: &CollectionName,
         at: Timestamp,
+        repairs: &dyn Repairs,
     ) -> Result<(PinnedState, String), Failure> {
         let reading = Box::pin(async {
             let moment = self.moment(at).await?;
             let at = moment.at;
             let today = &moment.today;
             // The last minutes need no window.
-            let may_be_live = self.parts.recovery.window.is_zero()
-                || at >= self.start_of_window(self.options.dead_rows_retention);
+            let may_be_live = self.recovery.window.is_zero()
+                || at >= self.start_of_window(self.dead_rows_retention);
             let (meta, database, name) = match &moment.recorded {
                 Ok((past, then)) => {
                     let meant = then.resolve(past, name).map_err(|f| dated(f, at))?;
@@ -78,15 +80,19 @@ impl RestoreService {
                     (Arc::clone(meta), database, meta.name.clone())
                 }
             };
-            let mut rows = self.gather(&moment, vec![meta], may_be_live).await?;
+            let mut rows = self
+                .gather(&moment, vec![meta], may_be_live, repairs)
+                .await?;
             if let Some((_, failure)) = rows.refused.pop() {
                 return Err(failure);
             }
             let databases = vec![Arc::clone(database)];
-            let pinned = self.pinned_state(at, databases, rows.collections, rows.pins);
+            let pinned = self
+                .exports
+                .pinned_state(at, databases, rows.collections, rows.pins);
             Ok::<_, Failure>((pinned.await?, name))
         });
-        self.parts.store.unless_down(STORE_WAIT, reading).await
+        self.store.unless_down(STORE_WAIT, reading).await
     }
 
     /// Returns the collections that `database`, or every database, had at `at`, under their names
@@ -98,11 +104,12 @@ impl RestoreService {
         &self,
         database: Option<&str>,
         at: Timestamp,
+        repairs: &dyn Repairs,
     ) -> Result<PinnedState, Failure> {
         let reading = Box::pin(async {
             let moment = self.moment(at).await?;
             let at = moment.at;
-            let may_be_live = self.parts.recovery.window.is_zero();
+            let may_be_live = self.recovery.window.is_zero();
             let (catalog, mut left_out) = match &moment.recorded {
                 Ok((_, then)) => {
                     let unreadable = unreadable_in(then, database).map_err(|f| dated(f, at))?;
@@ -119,7 +126,9 @@ impl RestoreService {
             if moment.recorded.is_err() {
                 collections.retain(|meta| meta.created <= at);
             }
-            let rows = self.gather(&moment, collections, may_be_live).await?;
+            let rows = self
+                .gather(&moment, collections, may_be_live, repairs)
+                .await?;
             for (meta, failure) in rows.refused {
                 left_out.push(leave_out(catalog, meta.database, &meta.name, failure));
             }
@@ -130,12 +139,14 @@ impl RestoreService {
                     .clone()
                     .within(format!("none of {all} can be restored")));
             }
-            let pinned = self.pinned_state(at, databases, rows.collections, rows.pins);
+            let pinned = self
+                .exports
+                .pinned_state(at, databases, rows.collections, rows.pins);
             let mut pinned = pinned.await?;
             pinned.left_out = lines;
             Ok::<_, Failure>(pinned)
         });
-        self.parts.store.unless_down(STORE_WAIT, reading).await
+        self.store.unless_down(STORE_WAIT, reading).await
     }
 
     /// The database from which [`Self::collection_at`] or [`Self::collections_at`] takes its rows.
@@ -176,7 +187,7 @@ impl RestoreService {
 
     async fn moment(&self, at: Timestamp) -> Result<Moment, Failure> {
         self.wait_for_changes_until(None, at).await?;
-        let (today, now) = self.present().await?;
+        let (today, now) = self.exports.present().await?;
         if at.unix_ms() > now.unix_ms() {
             return Err(Failure::invalid(format!(
                 "{} is in the future: the server's time is {}",
@@ -206,6 +217,7 @@ impl RestoreService {
         moment: &Moment,
         collections: Vec<Arc<CollectionMeta>>,
         may_be_live: bool,
+        repairs: &dyn Repairs,
     ) -> Result<Gathered, Failure> {
         let mut rows = match &moment.recorded {
             Ok((past, _)) => Box::pin(self.gather_in_window(past, collections, moment.at)).await?,
@@ -222,7 +234,7 @@ impl RestoreService {
                 rows.refused.push((meta, outside));
                 continue;
             };
-            match Box::pin(self.live_state(today, Arc::clone(&meta), moment.at)).await {
+            match Box::pin(self.live_state(today, Arc::clone(&meta), moment.at, repairs)).await {
                 Ok(live) => {
                     let collections = live.state.collections.into_iter();
                     rows.collections
@@ -252,7 +264,7 @@ impl RestoreService {
             // The shards' owners have the newest segments and indexes, and need no replay. But they
             // can't tell whether merges have dropped rows that expired since.
             if changes.is_empty() && !meta.has_ttl() {
-                match self.export(Arc::clone(&meta), at).await {
+                match self.exports.export(Arc::clone(&meta), at).await {
                     Ok((collection, pins)) => {
                         rows.collections.push(collection);
                         rows.pins.extend(pins);
@@ -297,13 +309,14 @@ impl RestoreService {
         today: &CollectionMeta,
         then: Arc<CollectionMeta>,
         at: Timestamp,
+        repairs: &dyn Repairs,
     ) -> Result<PinnedState, Failure> {
         today.check_moment(at)?;
         let selection = Selection {
             databases: Vec::new(),
             collections: vec![then],
         };
-        let exported = self.export_all(selection, at).await;
+        let exported = self.exports.export_all(selection, at, repairs).await;
         exported.map_err(|failure| match failure.code {
             Code::Conflict | Code::SnapshotTooOld => Failure::invalid(format!(
                 "rows of {} are gone ({failure}): choose a time within coordinator.dead_rows_retention, or restore a backup",

@@ -1,6 +1,6 @@
 //! Watches whether the timestamps follow the clock, and refuses the times at which they did not.
 //!
-//! Each moment that a client names passes [`RestoreService::check_moment`]. Those that the server
+//! Each moment that a client names passes [`Window::check_moment`]. Those that the server
 //! derives from its own timestamps need not, because they name a position of the log.
 
 use std::{convert::Infallible, time::Duration};
@@ -12,7 +12,7 @@ use holdfast_storage::history::{AmbiguousTimes, Period};
 use holdfast_types::{ChannelId, Failure, Timestamp};
 use tokio::time::{sleep, timeout};
 
-use crate::RestoreService;
+use super::Window;
 
 /// Interval between looks at the clock, and at the channels that another site writes.
 const WATCH_PERIOD: Duration = Duration::from_secs(2);
@@ -34,7 +34,7 @@ pub(super) struct Watch {
     complete_ms: u64,
 }
 
-impl RestoreService {
+impl Window {
     /// Refuses a time that names no single position of the log. Any other timestamp names one.
     ///
     /// # Errors
@@ -91,12 +91,12 @@ impl RestoreService {
         &self,
         until: Timestamp,
     ) -> Result<AmbiguousTimes, Failure> {
-        if self.window.watch.lock().complete_ms <= until.unix_ms() {
-            self.look_at(&self.parts.channels.now()).await?;
+        if self.watch.lock().complete_ms <= until.unix_ms() {
+            self.look_at(&self.channels.now()).await?;
         } else {
             self.look_at(&[]).await?;
         }
-        Ok(self.window.watch.lock().times.clone())
+        Ok(self.watch.lock().times.clone())
     }
 
     /// Stores that the timestamps are about to jump to `ts`, if that is ahead of them.
@@ -105,8 +105,8 @@ impl RestoreService {
         if Duration::from_millis(by_ms) <= TOLERANCE {
             return Ok(());
         }
-        let now_ms = self.parts.clock.unix_ms();
-        self.window.watch.lock().times.add(now_ms, ts.unix_ms());
+        let now_ms = self.clock.unix_ms();
+        self.watch.lock().times.add(now_ms, ts.unix_ms());
         self.store_times().await
     }
 
@@ -115,11 +115,11 @@ impl RestoreService {
     pub(crate) async fn watch_times(&self) -> Infallible {
         let mut is_failing = false;
         loop {
-            let mut channels = self.parts.channels.now();
+            let mut channels = self.channels.now();
             // Once they are open, this site's own channels get ahead only by a restore or by a step of
             // the clock.
-            if self.window.watch.lock().complete_ms > 0 {
-                let snapshot = self.parts.catalog.snapshot();
+            if self.watch.lock().complete_ms > 0 {
+                let snapshot = self.catalog.snapshot();
                 channels.retain(|channel| !snapshot.is_home(*channel));
             }
             let watching = async {
@@ -131,7 +131,7 @@ impl RestoreService {
                 tracing::warn!(%error, "the ambiguous times could not be read or stored; it is tried again");
             }
             is_failing = watched.is_err();
-            let is_starting = !is_failing && self.window.watch.lock().looked_ms.is_none();
+            let is_starting = !is_failing && self.watch.lock().looked_ms.is_none();
             let pause = if is_starting {
                 START_PERIOD
             } else {
@@ -151,21 +151,21 @@ impl RestoreService {
     /// Compares the clock with the timestamps of this coordinator and of some channels. A channel
     /// that is down is left to a later look, so that it stops only the calls that need it.
     async fn look_at(&self, channels: &[ChannelId]) -> Result<(), Failure> {
-        if self.window.watch.lock().stored.is_none() {
+        if self.watch.lock().stored.is_none() {
             self.store_times().await?;
         }
-        let clock = &self.parts.clock;
+        let clock = &self.clock;
         let asked_ms = clock.unix_ms();
         let asked = channels.iter().map(|channel| self.newest_of(*channel));
         let asked: Vec<_> = asked.collect();
         let mut seen: Vec<u64> = join_all(asked).await.into_iter().flatten().collect();
-        let is_complete = seen.len() == self.parts.channels.now().len();
+        let is_complete = seen.len() == self.channels.now().len();
         let has_answer = !seen.is_empty();
-        seen.push(self.parts.catalog.snapshot().last_change().unix_ms());
+        seen.push(self.catalog.snapshot().last_change().unix_ms());
         let newest_ms = (seen.iter().copied()).fold(self.hlc.last().unix_ms(), u64::max);
         let now_ms = clock.unix_ms();
 
-        let mut watch = self.window.watch.lock();
+        let mut watch = self.watch.lock();
         for step in clock.steps() {
             watch.times.note_step(step);
         }
@@ -189,7 +189,7 @@ impl RestoreService {
     /// Notes the time between the last of the timestamps `seen` and the start of this process,
     /// unless some process has kept the time throughout.
     fn note_start(&self, times: &mut AmbiguousTimes, seen: &[u64], now_ms: u64) {
-        let clock = &self.parts.clock;
+        let clock = &self.clock;
         let running_ms = u64::try_from(clock.monotonic().as_millis()).unwrap_or(u64::MAX);
         let started_ms = now_ms.saturating_sub(running_ms);
         let earlier = seen.iter().filter(|ms| (1..started_ms).contains(*ms));
@@ -202,7 +202,7 @@ impl RestoreService {
 
     /// The millisecond of a channel's newest timestamp; `None` if its owner does not answer.
     async fn newest_of(&self, channel: ChannelId) -> Option<u64> {
-        let streams = &self.parts.streams;
+        let streams = &self.streams;
         let point = streams.point_of_channel(channel, Timestamp::ZERO);
         let point = timeout(CHANNEL_WAIT, point).await.ok()?.ok()?;
         Some(point.ts.unix_ms())
@@ -211,12 +211,12 @@ impl RestoreService {
     /// Exchanges what this coordinator knows with the metadata, unless both agree.
     async fn store_times(&self) -> Result<(), Failure> {
         let new = {
-            let watch = self.window.watch.lock();
+            let watch = self.watch.lock();
             (watch.stored.as_ref() != Some(&watch.times)).then(|| watch.times.clone())
         };
         if let Some(new) = new {
-            let stored = self.window.history.merge_ambiguous(&new).await?;
-            let mut watch = self.window.watch.lock();
+            let stored = self.history.merge_ambiguous(&new).await?;
+            let mut watch = self.watch.lock();
             watch.times.merge(&stored);
             watch.stored = Some(stored);
         }

@@ -41,7 +41,7 @@ impl CoordinatorService {
             .iter()
             .map(|it| it.covers_ts)
             .fold(started, Timestamp::max);
-        let mut old_files = Box::pin(self.restore.related_files(&meta)).await?;
+        let mut old_files = Box::pin(self.restore.space.related_files(&meta)).await?;
         sleep(DEAD_ROWS_MARGIN).await;
         self.compactions.lock().erase_until(id, until);
         let folded = self.fold_until(id, until).await?;
@@ -67,9 +67,10 @@ impl CoordinatorService {
             return Ok(erased);
         }
 
-        let earlier = Box::pin(self.restore.dropped_states(&meta)).await?;
+        let earlier = Box::pin(self.restore.space.dropped_states(&meta)).await?;
         let purging = self
             .restore
+            .space
             .purge_collections(&request.name, Some(id), earlier);
         erased.freed_bytes = Box::pin(purging).await?.freed_bytes;
         old_files.extend(affected);
@@ -83,7 +84,7 @@ impl CoordinatorService {
                 old_files.remove(&object.path);
             }
         }
-        Box::pin(self.restore.check_erased(&meta, until, old_files)).await?;
+        Box::pin(self.restore.space.check_erased(&meta, until, old_files)).await?;
         Ok(erased)
     }
 

@@ -62,9 +62,9 @@ async fn a_trim_spares_the_files_of_a_base_that_is_being_written() {
         eventually("the base has its pointers", async || slow.failures() == 1).await;
         replace_segments(&w, 3).await;
         // The fake stream-node flushes no channel, which the trim reports after its passes.
-        drop(Box::pin(service.restore.trim_history(WINDOW)).await);
+        drop(Box::pin(service.restore.space.trim_history(WINDOW)).await);
     };
-    let (written, ()) = tokio::join!(service.restore.write_base(), trimming);
+    let (written, ()) = tokio::join!(service.restore.window.write_base(), trimming);
     written.unwrap();
     store.verify(&needed).await.unwrap();
     assert!(store.verify(&garbage).await.is_err());
@@ -79,7 +79,7 @@ async fn a_trim_frees_dead_rows_at_once_although_timestamps_are_ahead_of_the_clo
     let droppable = async || w.service.dead_rows().await.unwrap().droppable(w.c().id);
     assert!(droppable().await < tomorrow);
 
-    let trimming = Box::pin(w.service.restore.trim_history(Duration::ZERO));
+    let trimming = Box::pin(w.service.restore.space.trim_history(Duration::ZERO));
     let ended = tokio::time::timeout(Duration::from_secs(60), trimming).await;
     // The fake stream-node flushes no channel, which the trim reports after its passes.
     drop(ended.expect("the trim does not wait for the clock"));

@@ -119,7 +119,13 @@ impl World {
         };
         world.stop_automatic_merges().await;
         world.start_coordinator().await;
-        world.coordinator().restore.write_base().await.unwrap();
+        world
+            .coordinator()
+            .restore
+            .window
+            .write_base()
+            .await
+            .unwrap();
         let meta = world.rig.meta();
         let life = 0;
         (world.definitions).insert(Timestamp::ZERO, Some(Named { meta, life }));
@@ -190,7 +196,12 @@ impl World {
 
     /// Deletes all that is unreachable.
     async fn collect_garbage(&self) {
-        self.coordinator().restore.write_base().await.unwrap();
+        self.coordinator()
+            .restore
+            .window
+            .write_base()
+            .await
+            .unwrap();
         for _ in 0..3 {
             self.jump(2 * SKEW_MS).await;
             self.coordinator().collect_garbage().await.unwrap();
@@ -487,7 +498,13 @@ impl World {
                     self.count("take-overs");
                 }
             }
-            24..26 => self.coordinator().restore.write_base().await.unwrap(),
+            24..26 => self
+                .coordinator()
+                .restore
+                .window
+                .write_base()
+                .await
+                .unwrap(),
             26..28 => {
                 self.jump(50 * MINUTE_MS).await;
                 self.collect_garbage().await;

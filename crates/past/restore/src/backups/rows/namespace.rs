@@ -16,9 +16,9 @@ use holdfast_storage::Manifest;
 use holdfast_types::{Failure, Namespace, Pk, PkList, Timestamp};
 
 use super::{Request, RowRestore, Throttle, keys_of};
-use crate::{RestoreService, window::are_related};
+use crate::{backups::Backups, window::are_related};
 
-impl RestoreService {
+impl Backups {
     /// Refuses a task whose namespace can't exist. Such a task must not become a job, which the
     /// previous release would misread.
     pub(crate) fn check_namespace_of(&self, task: &BackupTask) -> Result<(), Failure> {
@@ -29,7 +29,7 @@ impl RestoreService {
             _ => return Ok(()),
         };
         if let Some(name) = name {
-            let snapshot = self.parts.catalog.snapshot();
+            let snapshot = self.catalog.snapshot();
             named(snapshot.resolve(database, collection)?, name)?;
         }
         Ok(())
@@ -44,7 +44,7 @@ impl RestoreService {
         let Some(stored) = stored else {
             return Ok(None);
         };
-        named(meta, &self.parts.store.keys().decrypt_text(stored).await?).map(Some)
+        named(meta, &self.store.keys().decrypt_text(stored).await?).map(Some)
     }
 
     pub(crate) async fn restore_namespace(
@@ -75,7 +75,7 @@ impl RestoreService {
         match task.earlier_state()? {
             EarlierState::At(at) => {
                 let at = Timestamp(*at);
-                let (past, _) = self.collection_at(&name, at).await?;
+                let (past, _) = self.window.collection_at(&name, at, &*self.scrub).await?;
                 let then = past.only()?;
                 self.check_stays_encrypted(&past.state, then, &name.database)?;
                 self.replace_rows(then, request(at), progress).await
@@ -113,14 +113,10 @@ impl RestoreService {
         let _one_at_a_time = request.throttle.claim.lock(&self.restore_lock).await;
         self.give_up_unfinished().await?;
         let part = location
-            .part(
-                backup,
-                collection,
-                request.namespace.as_ref(),
-                &self.parts.store,
-            )
+            .part(backup, collection, request.namespace.as_ref(), &self.store)
             .await?;
         let _pin = self
+            .pinning
             .pins
             .objects(Vec::from_iter(part.objects().map(|it| it.path.clone())));
         let bytes = part.objects().map(|it| it.size).sum();
@@ -134,7 +130,7 @@ impl RestoreService {
         drop(space);
 
         let mut manifests = vec![None; meta.shards.len()];
-        for manifest in self.coordinator()?.manifests_of(&meta).await? {
+        for manifest in self.coordinator.get()?.manifests_of(&meta).await? {
             manifests[manifest.shard.index as usize] = Some(Manifest::clone(&manifest));
         }
         let then = ExportedCollection {
@@ -159,7 +155,7 @@ impl RestoreService {
             None
         } else {
             let moment = self.moment_before_writes(request.throttle.claim).await?;
-            Some(self.accepted_moment(moment).await?)
+            Some(self.window.accepted_moment(moment).await?)
         };
         // An earlier attempt may have deleted all rows that the namespace had.
         let is_resumed = request.throttle.claim.is_resumed();
@@ -184,7 +180,7 @@ impl RestoreService {
         if let Some(saved) = claim.checkpoint().await?.first() {
             return Ok(Timestamp(*saved));
         }
-        let (_, now) = self.present().await?;
+        let (_, now) = self.exports.present().await?;
         let moment = Timestamp::end_of_unix_ms(now.unix_ms());
         self.points_after(moment).await?;
         claim.add_to_checkpoint(&[moment.0]).await?;

@@ -23,7 +23,7 @@ use holdfast_types::{
 };
 
 use super::{FieldMap, PAGE_ROWS, Throttle, bytes_of, encode, keys_of, partition_left_out};
-use crate::{RestoreService, window::DeletedKeys};
+use crate::{backups::Backups, window::DeletedKeys};
 
 /// Maximum number of states that are read. There is more than one only if rows were written between
 /// the requests of the delete, and then deleted by it.
@@ -35,7 +35,7 @@ const CONFLICTS_MAX: u32 = 32;
 
 /// An undo in progress.
 struct Undo<'u> {
-    service: &'u RestoreService,
+    backups: &'u Backups,
     today: Arc<CollectionMeta>,
     namespace: Option<Namespace>,
     deleted: BTreeMap<ChannelId, DeletedKeys>,
@@ -50,7 +50,7 @@ struct Undo<'u> {
     left_out: BTreeSet<String>,
 }
 
-impl RestoreService {
+impl Backups {
     pub(crate) async fn undo_delete(
         &self,
         task: &UndoDelete,
@@ -75,7 +75,7 @@ impl RestoreService {
         let mut moments: BTreeMap<Timestamp, Vec<(u32, Vec<Pk>)>> = BTreeMap::new();
         let channels: BTreeSet<ChannelId> = today.shards.iter().copied().collect();
         for channel in channels {
-            let keys = Box::pin(self.keys_of_delete(&today, channel, id)).await?;
+            let keys = Box::pin(self.window.keys_of_delete(&today, channel, id)).await?;
             for ((moment, shard), mut keys) in keys.grouped(&today) {
                 keys.retain(|key| namespace.as_ref().is_none_or(|it| it.contains(key)));
                 if !keys.is_empty() {
@@ -99,7 +99,7 @@ impl RestoreService {
         let keys = moments.values().flatten().flat_map(|(_, keys)| keys);
         let notes = BTreeSet::from_iter(self.about_namespaces(&today, keys));
         let mut undo = Undo {
-            service: self,
+            backups: self,
             today,
             namespace,
             deleted,
@@ -154,7 +154,7 @@ impl RestoreService {
             return None;
         }
         // The report of a job is stored without encryption.
-        let snapshot = self.parts.catalog.snapshot();
+        let snapshot = self.catalog.snapshot();
         let first = if snapshot.keyrings().of(meta.database).is_some() {
             String::new()
         } else {
@@ -175,7 +175,11 @@ impl Undo<'_> {
         at: Timestamp,
         shards: Vec<(u32, Vec<Pk>)>,
     ) -> Result<(), Failure> {
-        let (past, _) = self.service.collection_at(name, at).await?;
+        let (past, _) = self
+            .backups
+            .window
+            .collection_at(name, at, &*self.backups.scrub)
+            .await?;
         let then = past.only()?;
         if then.meta.id != self.today.id {
             let problem = "another collection got the name meanwhile: try again";
@@ -184,8 +188,8 @@ impl Undo<'_> {
         if self.is_dry_run {
             return self.restore_shards(then, &shards).await;
         }
-        let service = self.service;
-        if service.parts.store.is_local() {
+        let backups = self.backups;
+        if backups.store.is_local() {
             // A dry run finds out how much there is to write.
             let counts = self.counts;
             self.is_dry_run = true;
@@ -195,7 +199,7 @@ impl Undo<'_> {
             measured?;
         }
         let bytes = std::mem::take(&mut self.bytes);
-        let _space = service.reserve_space_for_rows(bytes).await?;
+        let _space = backups.reserve_space_for_rows(bytes).await?;
         Box::pin(self.restore_shards(then, &shards)).await
     }
 
@@ -225,7 +229,7 @@ impl Undo<'_> {
         partition: Option<PartitionId>,
         mut keys: &[Pk],
     ) -> Result<(), Failure> {
-        let service = self.service;
+        let backups = self.backups;
         let today = Arc::clone(&self.today);
         let fields = FieldMap::new(&then.meta, &today)?;
         self.notes.extend(fields.notes());
@@ -233,8 +237,8 @@ impl Undo<'_> {
         let is = was
             .and_then(|was| today.partition(&was.name))
             .map(|is| is.id);
-        let expired = today.expired(|age| service.parts.clock.unix_ms_ago(age));
-        let segments = service
+        let expired = today.expired(|age| backups.clock.unix_ms_ago(age));
+        let segments = backups
             .open_rows(then, shard, partition, self.namespace.as_ref(), &self.pool)
             .await?;
         while !keys.is_empty() && !segments.is_empty() {
@@ -250,7 +254,7 @@ impl Undo<'_> {
                 ttl_before: expired.filter(|_| fields.had_expiry(&today)),
                 one_per_namespace: false,
             };
-            let rows = service
+            let rows = backups
                 .read_page(spec, &then.meta, &segments, &self.pool)
                 .await?;
             let read = match rows.last_key()?.filter(|_| rows.is_cut) {
@@ -277,7 +281,7 @@ impl Undo<'_> {
         then: &CollectionMeta,
         rows: &Rows,
     ) -> Result<(), Failure> {
-        let service = self.service;
+        let backups = self.backups;
         let keys = keys_of(rows)?;
         let mut conflicts = 0;
         let restored = loop {
@@ -305,17 +309,17 @@ impl Undo<'_> {
                 self.bytes += bytes_of(&encoded);
                 break count;
             }
-            match service
+            match backups
                 .write_rows(&today, shard, encoded, Some(since), self.throttle)
                 .await
             {
                 Ok(()) => break count,
                 Err(failure) if failure.code == Code::Conflict && conflicts < CONFLICTS_MAX => {
                     conflicts += 1;
-                    Box::pin(service.catch_up(&today, self.deleted_on(shard))).await?;
+                    Box::pin(backups.window.catch_up(&today, self.deleted_on(shard))).await?;
                     // The owner also refuses rows that lack a field which was added meanwhile. Other
                     // conflicts pass without the metadata store.
-                    if let Ok(Some(meta)) = service.parts.catalog.latest(today.id).await {
+                    if let Ok(Some(meta)) = backups.catalog.latest(today.id).await {
                         self.today = meta;
                     }
                 }

@@ -17,7 +17,7 @@ use holdfast_types::{
     Failure, FieldId, FileRole, Pk, RowIdx, SegmentId, Timestamp, columns, schema::TIMESTAMP_FIELD,
 };
 
-use crate::RestoreService;
+use crate::space::Space;
 
 /// The number of rows that are compared at a time.
 const PAGE_ROWS: usize = 50_000;
@@ -27,7 +27,7 @@ type Version = (Pk, Timestamp);
 
 /// The rows that a collection had at the timestamp of its erasure.
 pub(super) struct Remaining<'s> {
-    service: &'s RestoreService,
+    space: &'s Space,
     meta: &'s CollectionMeta,
     until: Timestamp,
     /// The collection's segments, each with the index of its shard.
@@ -46,13 +46,13 @@ pub(super) struct Remaining<'s> {
 impl<'s> Remaining<'s> {
     /// Reads the manifests of a collection, whose segments must have all deletes up to `until`.
     pub(super) async fn read(
-        service: &'s RestoreService,
+        space: &'s Space,
         meta: &'s CollectionMeta,
         until: Timestamp,
     ) -> Result<Self, Failure> {
-        let pool = CpuPool::with_budget(1, &service.parts.budget);
+        let pool = CpuPool::with_budget(1, &space.budget);
         let mut remaining = Self {
-            service,
+            space,
             meta,
             until,
             segments: Vec::new(),
@@ -157,7 +157,7 @@ impl<'s> Remaining<'s> {
         let shared_until = self.shared_until(relative);
         let written = entry.min_ts..=entry.max_ts.min(shared_until);
         self.open_segments(shard, written).await?;
-        let store = &self.service.parts.store;
+        let store = &self.space.store;
         let segment = open_any_size(store, &self.pool, entry, relative).await?;
         let primary = self.primary();
         for first in (0..segment.len()).step_by(PAGE_ROWS) {
@@ -192,7 +192,7 @@ impl<'s> Remaining<'s> {
             .retain(|id, _| wanted.iter().any(|(_, it)| it.id == *id));
         wanted.retain(|(_, it)| !self.open.contains_key(&it.id));
         for (_, entry) in wanted {
-            let store = &self.service.parts.store;
+            let store = &self.space.store;
             let segment = open_any_size(store, &self.pool, entry, self.meta).await?;
             self.open.insert(entry.id, segment);
         }
@@ -217,7 +217,7 @@ impl<'s> Remaining<'s> {
             }),
             schema: Arc::clone(&self.meta.schema),
             bytes_max: None,
-            budget: Arc::clone(&self.service.parts.budget),
+            budget: Arc::clone(&self.space.budget),
         };
         let segments: Vec<_> = self.open.values().cloned().collect();
         let found = query.run(&self.pool, segments).await?;
@@ -233,11 +233,11 @@ impl<'s> Remaining<'s> {
         &mut self,
         meta: &CollectionMeta,
     ) -> Result<Vec<Arc<Manifest>>, Failure> {
-        let service = self.service;
-        let _until_pinned = service.space.pinning.read().await;
-        let manifests = service.coordinator()?.manifests_of(meta).await?;
+        let space = self.space;
+        let _until_pinned = space.pinning.begin().await;
+        let manifests = space.coordinator.get()?.manifests_of(meta).await?;
         self.pins
-            .extend(manifests.iter().map(|it| service.pins.manifest(it)));
+            .extend(manifests.iter().map(|it| space.pinning.pins.manifest(it)));
         Ok(manifests)
     }
 }

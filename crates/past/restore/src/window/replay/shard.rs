@@ -21,7 +21,7 @@ use holdfast_types::{
 };
 
 use super::Target;
-use crate::Components;
+use crate::window::Window;
 
 /// A replay writes files under this epoch plus an id of its own, which no channel or worker reaches.
 const REPLAY_EPOCHS: u64 = 1 << 63;
@@ -31,7 +31,7 @@ type Deletes = Vec<(Timestamp, PkList)>;
 
 /// Where a replay writes.
 pub(super) struct Output<'s> {
-    pub(super) parts: &'s Components,
+    pub(super) window: &'s Window,
     pub(super) pool: &'s CpuPool,
     pub(super) pins: &'s Pins,
     /// Pins on the objects that the replay has read and written.
@@ -179,7 +179,7 @@ impl ShardReplay {
         output: &mut Output<'_>,
     ) -> Result<Option<Manifest>, Failure> {
         self.write(output).await?;
-        let now = Timestamp::from_unix_ms(output.parts.clock.unix_ms());
+        let now = Timestamp::from_unix_ms(output.window.clock.unix_ms());
         Manifest::exported(self.id, self.segments, self.applied, self.at, now)
             .map_err(Failure::internal)
     }
@@ -190,11 +190,11 @@ impl ShardReplay {
         let mut deletes = std::mem::take(&mut self.deletes);
         self.deletes_bytes = 0;
         for entry in std::mem::take(&mut self.delete_logs) {
-            let log = delete_log::read(&output.parts.store, &entry).await?;
+            let log = delete_log::read(&output.window.store, &entry).await?;
             deletes.extend(log.runs());
         }
         let bytes = deletes.iter().map(|(_, keys)| keys.bytes()).sum();
-        let _memory = output.parts.budget.charge(MemoryKind::Build, bytes);
+        let _memory = output.window.budget.charge(MemoryKind::Build, bytes);
         let deletes = DeletesAt {
             keys: Arc::new(deletes),
             truncated: std::mem::take(&mut self.truncated),
@@ -204,16 +204,16 @@ impl ShardReplay {
             let left = self.with_deletes(entry, &deletes, output).await?;
             self.segments.extend(left);
         }
-        let parts = output.parts;
+        let window = output.window;
         let writer = SegmentWriter {
-            store: &parts.store,
+            store: &window.store,
             meta: &self.meta,
 
-            size: segment_size_max(&self.meta, parts.budget.total(), parts.graph_builder),
+            size: segment_size_max(&self.meta, window.budget.total(), window.graph_builder),
             rows: SealedRows::VisibleAt(self.at),
             deletes_lsn: self.applied,
             pool: output.pool,
-            clock: &*parts.clock,
+            clock: &*window.clock,
         };
         let growing = std::mem::take(&mut self.growing).into_values();
         let growing: Vec<_> = growing.map(Arc::new).collect();
@@ -234,7 +234,7 @@ impl ShardReplay {
         if deletes.keys.is_empty() && !deletes.cuts(&entry) {
             return Ok(Some(entry));
         }
-        let changed = deletes.file_for(&output.parts.store, output.pool, &entry);
+        let changed = deletes.file_for(&output.window.store, output.pool, &entry);
         let Some(PastDeletes { file, rows }) = changed.await? else {
             return Ok(Some(entry));
         };
@@ -262,11 +262,11 @@ struct Sink<'o, 's>(ShardId, DatabaseId, &'o mut Output<'s>);
 #[async_trait]
 impl SegmentSink for Sink<'_, '_> {
     async fn segment_id(&mut self, _: Option<SegmentId>) -> Result<SegmentId, Failure> {
-        Ok(SegmentId(self.2.parts.catalog.allocate_ids(1).await?))
+        Ok(SegmentId(self.2.window.catalog.allocate_ids(1).await?))
     }
 
     async fn reserve(&mut self, bytes: u64) -> Result<Reservation, Failure> {
-        Ok(self.2.parts.budget.charge(MemoryKind::Build, bytes))
+        Ok(self.2.window.budget.charge(MemoryKind::Build, bytes))
     }
 
     async fn put(
@@ -276,17 +276,17 @@ impl SegmentSink for Sink<'_, '_> {
     ) -> Result<Vec<FileEntry>, Failure> {
         let Self(shard, database, output) = self;
         let bytes = files.iter().map(|file| file.bytes.len() as u64).sum();
-        let space = output.parts.store.reserve_space(bytes).await;
+        let space = output.window.store.reserve_space(bytes).await;
         let space = space.map_err(|f| f.within("the rows of that moment do not fit"))?;
         output.reserved.push(space);
-        let key = output.parts.store.keys().write_key(*database).await?;
-        let unique = output.parts.catalog.allocate_ids(1).await?.unsigned_abs();
+        let key = output.window.store.keys().write_key(*database).await?;
+        let unique = output.window.catalog.allocate_ids(1).await?.unsigned_abs();
         let mut stored = Vec::with_capacity(files.len());
         for SegmentFile { role, bytes, .. } in files {
             let path = paths::segment_file(*shard, segment, Epoch(REPLAY_EPOCHS + unique), 0, role);
             output.kept.push(output.pins.objects(vec![path.clone()]));
             let object = output
-                .parts
+                .window
                 .store
                 .put_with(key.as_ref(), &path, bytes)
                 .await?;

@@ -1,9 +1,6 @@
-//! What the coordinator knows for the verdict: the state of the backups, the second bucket and the scrub.
+//! Collects what the coordinator knows for the verdict: the state of the backups, the second bucket and the scrub.
 
-use std::{
-    sync::{Arc, atomic::Ordering::Relaxed},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt, TryFutureExt};
 use holdfast_access::Access;
@@ -21,10 +18,8 @@ use holdfast_storage::{
 use holdfast_types::{Code, Failure, Timestamp};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::{Backups, inspections::StalledPlan, live::Live};
 use crate::{
-    RestoreService,
-    backups::Live,
-    inspections::StalledPlan,
     locations::{SecondFolder, is_on_own_disk},
     plans::{StorePlan, plan_store},
 };
@@ -35,7 +30,7 @@ const SETTLING: Duration = Duration::from_secs(1);
 /// answer at all. The inspection goes on afterwards, for the next caller.
 const STALLED_WAIT_MAX: Duration = Duration::from_secs(4);
 
-impl RestoreService {
+impl Backups {
     /// See [`holdfast_node_api::Coordinator::inspect_copies`].
     ///
     /// # Errors
@@ -44,29 +39,20 @@ impl RestoreService {
         &self,
         request: &InspectCopiesRequest,
     ) -> Result<CopiesReport, Failure> {
-        let scrubbed_ms = self.scrubber.full_ms.load(Relaxed);
-        let parts = self
-            .scrubber
-            .parts
-            .lock()
-            .clone()
-            .filter(|_| scrubbed_ms > 0)
-            .ok_or_else(|| {
-                Failure::new(Code::Unavailable, "the coordinator is starting or stopping")
-            })?;
+        let (parts, scrubbed_ms) = self.scrub.last_full_pass()?;
         let live = Box::pin(self.live()).await;
         let (backups, second) = tokio::join!(
             Box::pin(self.inspect_backups(&live, request.is_fresh)),
             Box::pin(self.inspect_second_bucket(&parts.second_bucket, &live, request.is_fresh))
         );
         let is_second_bucket_on_own_disk = second.second_bucket_plan.is_some()
-            && is_on_own_disk(&self.parts.locations, parts.second_bucket.location()).await;
+            && is_on_own_disk(&self.locations, parts.second_bucket.location()).await;
         Ok(CopiesReport {
             backups: backups?,
             is_second_bucket_on_own_disk,
             has_users: live.has_users(),
             damage: parts.findings.summary(1).1,
-            unscrubbed_ms: self.parts.clock.unix_ms().saturating_sub(scrubbed_ms),
+            unscrubbed_ms: self.clock.unix_ms().saturating_sub(scrubbed_ms),
             ..second
         })
     }
@@ -163,7 +149,7 @@ impl RestoreService {
 
     /// Whether the second bucket is refused, or its folder has vanished.
     async fn second_bucket_awaits_renewal(&self, location: &str) -> Result<bool, Failure> {
-        let meta = self.parts.manifests.meta();
+        let meta = self.manifests.meta();
         let folder = SecondFolder::read(meta).await?;
         let has_vanished = folder.is_some_and(|it| it.has_vanished && it.is_at(location));
         Ok(has_vanished || awaits_renewal(meta, location).await?)
@@ -172,10 +158,10 @@ impl RestoreService {
     fn inspector_of(&self, second: &Progress) -> Inspector {
         Inspector {
             second: second.clone(),
-            catalog: Arc::clone(&self.parts.catalog),
-            access: Arc::clone(&self.parts.access),
-            manifests: Arc::clone(&self.parts.manifests),
-            streams: Arc::clone(&self.parts.streams),
+            catalog: Arc::clone(&self.catalog),
+            access: Arc::clone(&self.access),
+            manifests: Arc::clone(&self.manifests),
+            streams: Arc::clone(&self.streams),
         }
     }
 }

@@ -3,7 +3,7 @@
 use holdfast_types::{Timestamp, limits::MAX_NAME_LENGTH};
 
 /// Builds the name under which a replaced collection is kept: its name, `what`, and the time.
-pub(super) fn name_of_state(collection: &str, what: &str, now: Timestamp) -> String {
+pub(crate) fn name_of_state(collection: &str, what: &str, now: Timestamp) -> String {
     let time = now.to_utc();
     let digits: String = time.chars().filter(char::is_ascii_digit).collect();
     let suffix = match now.0 - Timestamp::from_unix_ms(now.unix_ms()).0 {
@@ -39,4 +39,27 @@ pub fn is_name_of_state(name: &str, collection: &str) -> bool {
 #[must_use]
 pub fn previous_name(collection: &str, now: Timestamp) -> String {
     name_of_state(collection, "before", now)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_kept_name_is_recognized_but_one_that_a_user_has_dated_is_not() {
+        let now = Timestamp::from_unix_ms(1_700_000_000_123);
+        let longest = "n".repeat(MAX_NAME_LENGTH);
+        assert_eq!(
+            previous_name("items", now),
+            "items_before_20231114221320123"
+        );
+        assert_eq!(previous_name(&longest, now).len(), MAX_NAME_LENGTH);
+        for name in ["items", &longest] {
+            for ts in [now, Timestamp(now.0 + 1)] {
+                assert!(is_name_of_state(&previous_name(name, ts), name));
+            }
+        }
+        assert!(!is_name_of_state(&previous_name("item", now), "items"));
+        assert!(!is_name_of_state("items_before_20231114", "items"));
+    }
 }

@@ -16,7 +16,7 @@ use holdfast_types::{Code, Failure};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
-use crate::backups::PlannedBackup;
+use super::inspect::PlannedBackup;
 
 /// The prices of one request, in dollars.
 const LIST_PRICE: f64 = 0.005 / 1_000.0;

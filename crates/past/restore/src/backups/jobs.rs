@@ -1,4 +1,4 @@
-//! Tasks about backups, as durable jobs.
+//! Runs the tasks about backups as durable jobs.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use holdfast_meta::{
 use holdfast_proto::backup::{BackupJob, BackupOutcome, BackupTask, Problem, RestoreSnapshot};
 use holdfast_types::{Code, Failure, backup::BackupProgress};
 
-use crate::{RestoreService, backups};
+use super::Backups;
 
 /// Maximum number of running or waiting tasks per kind and database. Backups therefore never block
 /// a restore.
@@ -35,7 +35,7 @@ fn group_to_ask<'t>(topology: &'t Topology, restore: &RestoreSnapshot) -> &'t Gr
     }
 }
 
-impl RestoreService {
+impl Backups {
     /// Starts a task as a job, unless an identical one is unfinished. A read-only task is answered
     /// at once.
     ///
@@ -51,7 +51,7 @@ impl RestoreService {
             reads.push_front(answer.clone());
             return Ok(answer);
         }
-        let catalog = &self.parts.catalog;
+        let catalog = &self.catalog;
 
         // A site that is the primary of no group would never run the job.
         if let Some(topology) = catalog.snapshot().topology()
@@ -65,7 +65,7 @@ impl RestoreService {
         for job in &mut jobs {
             if let Work::Backup(task, _) = &mut job.work {
                 for text in task.row_texts() {
-                    self.parts.store.keys().reveal(text).await;
+                    self.store.keys().reveal(text).await;
                 }
             }
         }
@@ -97,7 +97,7 @@ impl RestoreService {
             }
             _ => catalog.allocate_ids(1).await?,
         };
-        let job = Job::new(id, work, self.parts.clock.unix_ms());
+        let job = Job::new(id, work, self.clock.unix_ms());
         catalog.add_job(&job).await?;
         self.backup_job_of(id, Some(&job)).await
     }
@@ -110,7 +110,7 @@ impl RestoreService {
         if let Some(read) = self.backup_reads.lock().iter().find(|read| read.id == id) {
             return Ok(read.clone());
         }
-        let catalog = &self.parts.catalog;
+        let catalog = &self.catalog;
         let id = id.cast_signed();
         let job = match catalog.job(id).await? {
             Some(job) if cancel && matches!(job.work, Work::Backup(..)) => {
@@ -123,13 +123,13 @@ impl RestoreService {
 
     async fn backup_job_of(&self, id: i64, job: Option<&Job>) -> Result<BackupJob, Failure> {
         let mut found = match job {
-            Some(job) => self.parts.catalog.backup_job(job).await?,
+            Some(job) => self.catalog.backup_job(job).await?,
             None => None,
         };
         if let Some(BackupOutcome::Failed(Problem { message, .. })) =
             found.as_mut().and_then(|it| it.outcome.as_mut())
         {
-            self.parts.store.keys().reveal(message).await;
+            self.store.keys().reveal(message).await;
         }
         found.ok_or_else(|| {
             Failure::invalid(format!(
@@ -141,8 +141,8 @@ impl RestoreService {
     /// Encrypts a text that may quote rows of an encrypted database, so that a job's record can
     /// hold it.
     async fn conceal(&self, database: &str, text: &str) -> Result<String, Failure> {
-        let id = self.parts.catalog.snapshot().database(database)?.id;
-        self.parts.store.keys().encrypt_text(id, text).await
+        let id = self.catalog.snapshot().database(database)?.id;
+        self.store.keys().encrypt_text(id, text).await
     }
 
     async fn run_backup_task(
@@ -150,7 +150,7 @@ impl RestoreService {
         task: &BackupTask,
         claim: &Claim,
     ) -> Result<BackupJob, Failure> {
-        let progress = Progress::new(backups::bytes_per_second(task));
+        let progress = Progress::new(bytes_per_second(task));
         let report = tokio::select! {
             report = self.carry_out(task, &progress, claim) => report?,
             lost = save_progress(claim, &progress) => return Err(lost),
@@ -164,21 +164,12 @@ impl RestoreService {
 }
 
 #[async_trait]
-impl Executor for RestoreService {
+impl Executor for Backups {
     fn executes(&self, work: &Work) -> bool {
-        matches!(
-            work,
-            Work::Backup(..) | Work::Transition(_) | Work::Encryption(_)
-        )
+        matches!(work, Work::Backup(..) | Work::Transition(_))
     }
 
     async fn execute(&self, claim: &Claim) -> Result<Option<BackupJob>, Failure> {
-        if let Work::Encryption(database) = &claim.job().work {
-            return claim
-                .retry(|_| self.run_encryption(database, claim))
-                .await
-                .map(|()| None);
-        }
         let work = |_| async move {
             match &claim.job().work {
                 Work::Backup(task, _) => self.run_backup_task(task, claim).await.map(Some),
@@ -190,16 +181,7 @@ impl Executor for RestoreService {
     }
 
     async fn give_up(&self, job: &Job, failure: &Failure) -> String {
-        let may_quote_rows = failure.code != Code::Locked
-            && matches!(
-                job.work,
-                Work::Backup(
-                    BackupTask::RestoreRows(_)
-                        | BackupTask::RestoreNamespace(_)
-                        | BackupTask::UndoDelete(_),
-                    _
-                )
-            );
+        let may_quote_rows = may_quote_rows(&job.work, failure.code);
         let error = if may_quote_rows {
             logged(failure)
         } else {
@@ -207,15 +189,11 @@ impl Executor for RestoreService {
         };
         tracing::warn!(job = job.id, %error, "a job has failed");
         if let Work::Backup(task, _) = &job.work {
-            // The marker of a backup that was begun again belongs to the other attempt.
-            let is_superseded = matches!(task, BackupTask::Create(_))
-                && failure.code == Code::Conflict
-                && !job.is_cancelled;
-            if !is_superseded {
+            if job.is_cancelled || !is_superseded(task, failure.code) {
                 self.clean_up_after(task).await;
             }
             if job.is_cancelled {
-                return backups::after_cancel(task).to_owned();
+                return after_cancel(task).to_owned();
             }
         }
         match job.work.database().filter(|_| may_quote_rows) {
@@ -226,6 +204,25 @@ impl Executor for RestoreService {
             None => failure.message.clone(),
         }
     }
+}
+
+/// Whether the message with which a job has failed may contain values of rows.
+fn may_quote_rows(work: &Work, code: Code) -> bool {
+    code != Code::Locked
+        && matches!(
+            work,
+            Work::Backup(
+                BackupTask::RestoreRows(_)
+                    | BackupTask::RestoreNamespace(_)
+                    | BackupTask::UndoDelete(_),
+                _
+            )
+        )
+}
+
+/// Whether a backup has failed because it was begun again. Its marker belongs to the other attempt then.
+fn is_superseded(task: &BackupTask, code: Code) -> bool {
+    matches!(task, BackupTask::Create(_)) && code == Code::Conflict
 }
 
 fn failed(Failure { code, message, .. }: Failure) -> BackupOutcome {
@@ -256,5 +253,67 @@ pub(crate) async fn save_progress(claim: &Claim, progress: &Progress) -> Failure
             Err(lost) if lost.code == Code::Conflict => return lost,
             Err(error) => tracing::debug!(%error, "the progress of a job is not saved"),
         }
+    }
+}
+
+/// The speed to which a task is limited.
+fn bytes_per_second(task: &BackupTask) -> Option<u64> {
+    match task {
+        BackupTask::Create(new) => new.bytes_per_second,
+        BackupTask::Restore(restore) => restore.bytes_per_second,
+        _ => None,
+    }
+}
+
+/// Tells a user what a cancelled task has left.
+fn after_cancel(task: &BackupTask) -> &'static str {
+    match task {
+        BackupTask::Create(_) => {
+            "cancelled; what was copied stays for the next attempt, until a backup is deleted there"
+        }
+        BackupTask::RestoreRows(_)
+        | BackupTask::RestoreNamespace(_)
+        | BackupTask::UndoDelete(_) => "cancelled; rows that were restored already stay",
+        BackupTask::Restore(_) | BackupTask::RestoreAt(_) | BackupTask::RestoreDropped(_) => {
+            "cancelled; collections that had got their names already stay, and everything else that was copied is removed"
+        }
+        BackupTask::Delete(_) => {
+            "cancelled; delete the backup again to go on; until then what only it needed may stay, and new backups may be refused there for half an hour"
+        }
+        BackupTask::List(_)
+        | BackupTask::Verify(_)
+        | BackupTask::VerifyByRestore(_)
+        | BackupTask::Branch(_)
+        | BackupTask::CreateSnapshot(_)
+        | BackupTask::RestoreSnapshot(_)
+        | BackupTask::History(_)
+        | BackupTask::ListDropped(_)
+        | BackupTask::Undo(_) => "cancelled",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_proto::backup::{NewBackup, Restore, RestoreRows};
+
+    use super::*;
+
+    #[test]
+    fn the_failures_of_tasks_that_write_rows_are_concealed_unless_the_key_is_missing() {
+        let work = |task| Work::Backup(task, BackupProgress::default());
+        let rows = work(BackupTask::RestoreRows(RestoreRows::default()));
+        let backup = work(BackupTask::Create(NewBackup::default()));
+        assert!(may_quote_rows(&rows, Code::InvalidArgument));
+        assert!(!may_quote_rows(&rows, Code::Locked));
+        assert!(!may_quote_rows(&backup, Code::InvalidArgument));
+    }
+
+    #[test]
+    fn only_a_backup_that_was_begun_again_is_left_to_the_other_attempt() {
+        let backup = BackupTask::Create(NewBackup::default());
+        let restore = BackupTask::Restore(Restore::default());
+        assert!(is_superseded(&backup, Code::Conflict));
+        assert!(!is_superseded(&backup, Code::Unavailable));
+        assert!(!is_superseded(&restore, Code::Conflict));
     }
 }
