@@ -120,7 +120,7 @@ impl Assessment<'_> {
         if let Some(first) = copies.damage.first() {
             self.concern(
                 Unsafe,
-                format!("objects are damaged or missing, first: {first}"),
+                format!("objects are damaged or missing, and the first problem is: {first}"),
                 "holdfast store scrub --repair",
             );
         }
@@ -145,10 +145,16 @@ impl Assessment<'_> {
         for (schedule, status) in &self.facts.schedules {
             let name = schedule.name();
             if let Some(problem) = shrinkage(status) {
-                self.concern(Unsafe, format!("schedule {name}: {problem}"), format!("restore the rows; if they were deleted on purpose, run `holdfast backup schedule remove {}` and add the schedule again", operand(name)));
+                let remedy = format!(
+                    "restore the rows; if they were deleted on purpose, run `holdfast backup schedule remove {}` and add the schedule again",
+                    operand(name)
+                );
+                self.concern(Unsafe, format!("schedule {name}: {problem}"), remedy);
             }
             if let Some(why) = &status.backup.problem {
-                self.concern(Unsafe, format!("the last backup of schedule {name} has failed: {why}"), "remove the cause, and it is retried within 15 minutes, or at once if you add the schedule again: holdfast backup schedule list");
+                let problem = format!("the last backup of schedule {name} has failed: {why}");
+                let remedy = "remove the cause; the backup is then tried again within 15 minutes, or at once if you add the schedule again. To see its state, run: holdfast backup schedule list";
+                self.concern(Unsafe, problem, remedy);
             }
         }
     }
@@ -157,11 +163,13 @@ impl Assessment<'_> {
 /// Says that the backups of a schedule have lost most of their rows or all of one collection, if they have.
 pub(crate) fn shrinkage(status: &ScheduleStatus) -> Option<String> {
     let since = holdfast_types::Timestamp::from_unix_ms(status.shrunk_ms?).to_utc();
-    let loss = match &status.emptied {
-        Some(name) => format!("no rows of the collection {name}, which had some"),
-        None => format!("less than half of the {} rows", status.rows),
-    };
-    Some(format!(
-        "its backups since {since} have {loss} before, so the earlier backups are kept"
-    ))
+    Some(match &status.emptied {
+        Some(name) => format!(
+            "its backups since {since} have no rows of the collection {name}, which had some before, so the earlier backups are kept"
+        ),
+        None => format!(
+            "its backups since {since} have less than half of the {} rows that the earlier backups have, so those are kept",
+            status.rows
+        ),
+    })
 }

@@ -115,7 +115,7 @@ impl Assessment<'_> {
             self.concern(
                 Unknown,
                 format!(
-                    "site {site}, group {}: its lag is not known, because a clock has jumped",
+                    "the lag of site {site} in group {} is not known, because a clock has jumped",
                     group.group
                 ),
                 "wait until it has caught up: holdfast region status",

@@ -181,3 +181,36 @@ fn the_command_for_a_copy_rebuilds_the_same_kind_of_deployment() {
         "holdfast restore cluster --from /copy --server NEW_CLUSTER"
     );
 }
+
+#[test]
+fn the_conditions_of_a_recovery_are_whole_clauses() {
+    let assumed = |config: &Config, kind, is_encrypted| {
+        let mut facts = facts(config, SiteStatus::default());
+        facts.is_encrypted = is_encrypted;
+        let mut assessment = Assessment {
+            facts: &facts,
+            recoveries: Vec::new(),
+            last_resort: None,
+            concerns: Vec::new(),
+        };
+        assessment.bootstrap_from(kind, "/copy".to_owned(), 1);
+        assessment.recoveries.remove(0).assumes
+    };
+    let mut config = Config::default();
+    assert_eq!(
+        assumed(&config, CopyKind::Backup, false),
+        "/copy outlives this site"
+    );
+    config.store.path = "/objects".into();
+    assert_eq!(
+        assumed(&config, CopyKind::Backup, true),
+        "/copy and the root keys outlive this site, and FILE names an empty [store]"
+    );
+    config.kind = Kind::Node;
+    assert_eq!(
+        assumed(&config, CopyKind::SecondBucket, false),
+        "/copy outlives this site; FILE and the settings of all nodes name this copy as [store]; \
+         those settings have another [second_bucket] and an empty etcd; \
+         and you start the nodes on empty disks when the command waits for them"
+    );
+}
