@@ -109,6 +109,13 @@ def test_the_tokenizer_waits_for_the_end_of_the_upgrade(
         load(older, tmp_path, "english", [*ENGLISH, *LATER])
         assert found(client, "english", "環境変数") == []
 
+        grown = tmp_path / "grown.jsonl"
+        for more in ({}, {"title": ENGLISH[1]}):
+            grown.write_text(json.dumps({"id": 0, "text": "Short words.", **more}) + "\n")
+            output = older.text("import", grown, "--sync")
+        assert 'Column "title" is searched as in release 0.6.0' in output
+        assert "There are no vectors" not in output
+
         file = tmp_path / "english.jsonl"
         assert remedy in older.refused("import", file, "--collection", "own", "--text", "text", "--analyzer", analyzer)
         assert remedy in older.refused(*restore)

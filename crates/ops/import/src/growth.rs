@@ -25,11 +25,13 @@ pub(crate) fn allow_empty_cells(schema: &mut wire::CollectionSchema) {
 }
 
 /// Adds to `schema` a nullable field for each column of scalars that has none, and returns those fields.
+/// Adds to `notes` what a first import would say about their columns.
 pub(crate) fn plan_fields(
     server: &Server,
     schema: &mut CollectionSchema,
     profile: &Profile,
     options: &Options,
+    notes: &mut Vec<String>,
 ) -> anyhow::Result<Vec<wire::FieldSchema>> {
     let mut columns = Vec::from_iter(profile.columns.iter());
     columns
@@ -42,7 +44,9 @@ pub(crate) fn plan_fields(
         generate_key: true,
         ..options.clone()
     };
-    let inferred = infer::schema(server, profile, None, &without_key, &mut Vec::new())?;
+    // The notes about all other columns describe a collection that is not created.
+    let mut all_notes = Vec::new();
+    let inferred = infer::schema(server, profile, None, &without_key, &mut all_notes)?;
     let mut added = Vec::new();
     for column in columns {
         let origin = names::origin(&column.name);
@@ -58,6 +62,8 @@ pub(crate) fn plan_fields(
             let id = FieldId(id.unwrap_or_default());
             schema.fields.push(field_to_domain(&field, id)?);
             added.push(field);
+            let subject = format!("Column {:?} ", column.name);
+            notes.extend(all_notes.extract_if(.., |note| note.starts_with(&subject)));
         }
     }
     Ok(added)

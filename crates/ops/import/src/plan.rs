@@ -242,7 +242,7 @@ pub(crate) fn plan(
         .extend(namespace_column.map(|_| holdfast_client::namespaces::column()));
     let mut added = Vec::new();
     if existing.is_some() && mode == Mode::Sync {
-        added = growth::plan_fields(at.server, &mut schema, &profile, options)?;
+        added = growth::plan_fields(at.server, &mut schema, &profile, options, &mut notes)?;
     }
     let layout = Layout::new(&profile, &schema, &zone, options, &mut notes)?;
     files.columns = Arc::new(layout.changed.clone());
