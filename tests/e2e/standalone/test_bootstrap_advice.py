@@ -34,3 +34,16 @@ def test_a_store_that_has_survived_is_named_before_it_is_given_up(start_server, 
     words = ("--config", str(site.config), "--data-dir", str(tmp_path / "new"))
     done = run_holdfast("bootstrap", "--from", advised_source(backup, *words), *words, "--assume-dead")
     assert done.returncode == 0, done
+
+
+@pytest.mark.parametrize("words", [(), ("--dry-run",)])
+def test_a_backup_without_a_data_directory_is_refused_with_both_remedies(tmp_path, words):
+    backup = str(tmp_path / "backups" / "monday")
+    config = tmp_path / "node.toml"
+    config.write_text(f'[store]\npath = "{tmp_path / "store"}"\n')
+    for settings, cause in [((), "--data-dir is missing"), (("--config", str(config)), "is not the object store")]:
+        refused = run_holdfast("bootstrap", "--from", backup, *settings, *words)
+        assert refused.returncode == 1, refused
+        assert cause in refused.stderr
+        assert "add --data-dir NEW_DIR" in refused.stderr
+        assert f"holdfast restore cluster --from {backup}" in refused.stderr

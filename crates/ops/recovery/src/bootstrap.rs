@@ -32,9 +32,10 @@ mod waiting;
 
 use std::{fs::Permissions, os::unix::fs::PermissionsExt, path::Path};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, anyhow, ensure};
 use futures::StreamExt;
 use holdfast_stores::{StoreConfig, StoreKind};
+use holdfast_types::shell::option;
 use object_store::{ObjectStore, path::Path as Location};
 
 pub use backup::{FromBackup, from_backup, plan_from_backup, warn_of_unknown_logins};
@@ -113,6 +114,23 @@ fn is_same_place(one: &StoreConfig, other: &StoreConfig) -> bool {
         }
         _ => false,
     }
+}
+
+/// Returns the object store from which a cluster's metadata are bootstrapped. That is what the command
+/// does without `--data-dir`, so a refusal also serves those who have forgotten that flag.
+fn store_of_cluster(from: &str, configured: &StoreConfig) -> anyhow::Result<StoreConfig> {
+    let into_cluster = format!("holdfast restore cluster {}", option("--from", from));
+    ensure!(
+        configured.is_separate(),
+        "--data-dir is missing: add --data-dir NEW_DIR to make a standalone server from {from}. Without it, the command bootstraps the etcd of a cluster, and needs the --config of a node, whose [store] is that of --from. To restore a backup into a new cluster, run: {into_cluster}"
+    );
+    let place = store_at(from, configured)?;
+    check_configured(&place, configured).map_err(|refusal| {
+        anyhow!(
+            "{refusal}. If it is a backup, add --data-dir NEW_DIR for a standalone server, or restore it into a new cluster with: {into_cluster}"
+        )
+    })?;
+    Ok(place)
 }
 
 /// Refuses a store other than that of the configuration.

@@ -34,10 +34,10 @@ use holdfast_types::Timestamp;
 use holdfast_wal_protocol::{meta::NodeState, place::CopyRule};
 
 use super::{
-    DiskReport, Intent, Summary, Ties, cache_folder, check_configured,
+    DiskReport, Intent, Summary, Ties, cache_folder,
     disks::{DiskInventory, KnownDisks},
     logs::{Logs, Uploaded},
-    store_at,
+    store_of_cluster,
     ties::{check_is_copy, check_own_cluster},
 };
 use crate::{
@@ -81,8 +81,7 @@ pub async fn in_etcd(
     intent: Intent,
     say: &(dyn Fn(&str) + Sync),
 ) -> anyhow::Result<InEtcd> {
-    let place = store_at(from, &config.store)?;
-    check_configured(&place, &config.store)?;
+    let place = store_of_cluster(from, &config.store)?;
     let assume_dead = intent.assume_dead;
     if intent.is_isolated {
         check_is_copy(&place, config).await?;

@@ -9,7 +9,7 @@ use holdfast_settings::Config;
 use holdfast_storage::{Mirror, Store};
 use holdfast_stores::StoreConfig;
 
-use super::{check_configured, directory::objects_of, store_at};
+use super::{directory::objects_of, store_of_cluster};
 
 /// Plans [`super::from_store`].
 ///
@@ -30,7 +30,6 @@ pub async fn plan_from_store(from: &StoreConfig, config: &Config) -> anyhow::Res
 /// # Errors
 /// `from` is not the configured store, can't be read, or has no catalog.
 pub async fn plan_in_etcd(from: &str, config: &Config) -> anyhow::Result<RecoveryPlan> {
-    let place = store_at(from, &config.store)?;
-    check_configured(&place, &config.store)?;
+    let place = store_of_cluster(from, &config.store)?;
     plan_from_store(&place, config).await
 }
