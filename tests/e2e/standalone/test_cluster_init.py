@@ -62,6 +62,20 @@ def test_each_machine_gets_secure_settings_and_its_own_certificates(folder):
     assert settings(folder / "node-3")["rpc_advertised"] == "[2001:db8::3]:19531"
 
 
+def test_each_machine_gets_the_authority_of_the_bucket(folder, tmp_path):
+    assert run_holdfast("cluster", "init", *HOSTS, *STORE, "--dir", str(tmp_path / "other")).returncode == 0
+    authority = tmp_path / "other" / "ca.pem"
+    refused = cluster(folder, "init", *HOSTS, *STORE, "--set", "store.s3.ca_file=misspelled.pem", code=1)
+    assert "--set store.s3.ca_file: cannot read misspelled.pem" in refused
+    elsewhere = "encryption.vault.ca_file=/only/on/the/machines.pem"
+    cluster(folder, "init", *HOSTS, *STORE, "--set", f"store.s3.ca_file={authority}", "--set", elsewhere)
+    for number in (1, 2, 3):
+        node = folder / f"node-{number}"
+        installed = settings(node)["store"]["s3"]["ca_file"]
+        assert contents(node).get(installed.removeprefix("/etc/holdfast/cluster/")) == authority.read_bytes()
+        assert settings(node)["encryption"]["vault"]["ca_file"] == "/only/on/the/machines.pem"
+
+
 def test_secrets_are_random_and_only_in_private_files(folder, tmp_path):
     credentials = tmp_path / "credentials"
     credentials.write_text(f"[default]\naws_access_key_id = id\naws_secret_access_key = {SECRET}\n")

@@ -131,7 +131,7 @@ impl Folder {
         if let Some(file) = &new.credentials_file {
             write(&shared.join("store-credentials"), read(file)?)?;
         }
-        let settings = first_settings(new)?;
+        let settings = first_settings(new, &shared)?;
         write(&dir.join(SETTINGS), format!("{SETTINGS_HEADER}{settings}"))?;
         write(&dir.join(INVENTORY), toml::to_string(&inventory)?)?;
         let mut folder = Self::open(dir)?;
@@ -249,7 +249,8 @@ fn first_inventory(new: &NewCluster) -> anyhow::Result<Inventory> {
     Ok(inventory)
 }
 
-fn first_settings(new: &NewCluster) -> anyhow::Result<Table> {
+/// The common settings of a new cluster. Copies the certificates that they name into `shared`.
+fn first_settings(new: &NewCluster, shared: &Path) -> anyhow::Result<Table> {
     let mut settings = Table::new();
     set(
         &mut settings,
@@ -308,13 +309,26 @@ fn first_settings(new: &NewCluster) -> anyhow::Result<Table> {
         let (key, value) = setting
             .split_once('=')
             .with_context(|| format!("--set {setting:?} is not KEY=VALUE"))?;
-        set(
-            &mut settings,
-            key,
-            value.parse::<Value>().unwrap_or_else(|_| value.into()),
-        )?;
+        let mut value = value.parse::<Value>().unwrap_or_else(|_| value.into());
+        if let Some(file) = value.as_str().filter(|_| key.ends_with("ca_file")) {
+            value = share_authority(key, file, shared)?.into();
+        }
+        set(&mut settings, key, value)?;
     }
     Ok(settings)
+}
+
+/// Copies the `file` of the setting `key` into `shared`, and returns its path on the machines. An
+/// absolute path at which this computer has nothing is taken for a file that the machines have.
+fn share_authority(key: &str, file: &str, shared: &Path) -> anyhow::Result<String> {
+    let path = Path::new(file);
+    if file.is_empty() || (path.is_absolute() && matches!(path.try_exists(), Ok(false))) {
+        return Ok(file.to_owned());
+    }
+    let name = format!("{}.pem", key.replace('/', "_"));
+    let certificates = read(path).with_context(|| format!("--set {key}"))?;
+    write(&shared.join(&name), certificates)?;
+    Ok(format!("{INSTALLED}/{name}"))
 }
 
 /// Sets the value at a dotted key, and returns the value that was there.
