@@ -24,7 +24,6 @@ ROUTERS = {
     "api/rest/src/service.rs": ("public", 1),
     "cluster/node-rpc/src/services.rs": ("internal", 2),
     "ops/admin/src/api/routes.rs": ("public", 4),
-    "ops/process/src/connection_age.rs": ("public", 1),
     "ops/process/src/http.rs": ("http", 0),
     "ops/process/src/http/console.rs": ("http", 0),
     "ops/process/src/http/sso.rs": ("http", 0),

@@ -18,7 +18,7 @@ impl Admission {
         class: Class,
         request: &Request<T>,
     ) -> Result<Caller, Status> {
-        let caller = self.caller(call, request.metadata(), request.extensions());
+        let caller = self.caller(call, request.metadata().as_ref(), request.extensions());
         let caller = caller.await?;
         if !caller.is_admin() {
             let event = self.event(call, class, &caller, Names::default);

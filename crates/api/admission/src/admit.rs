@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use holdfast_access::{Gate, Principal, Privilege, Refused, oidc::TokenError};
 use holdfast_meta::CatalogSnapshot;
-use http::Extensions;
+use http::{Extensions, HeaderMap, header::AUTHORIZATION};
 use metrics::counter;
-use tonic::{Code, Status, metadata::MetadataMap};
+use tonic::{Code, Status};
 
 use crate::{
     Caller, Target,
@@ -47,8 +47,7 @@ impl std::ops::Deref for Admission {
 }
 
 impl Entrance {
-    /// Authenticates a call. This needs only its headers, so it is done before the request is read,
-    /// and again for requests that come another way. The second time costs microseconds.
+    /// Authenticates a call. This needs only its headers, so it can be done before the request is read.
     ///
     /// # Errors
     /// Authentication fails.
@@ -86,20 +85,35 @@ impl Entrance {
         record_refusal(call, pending, UNAUTHENTICATED);
     }
 
-    /// Authenticates a call whose request was read.
+    /// Like [`Self::sign_in`], and also reads what else the headers say of the caller.
     ///
     /// # Errors
     /// Authentication fails.
     pub async fn caller(
         &self,
         call: &'static str,
-        metadata: &MetadataMap,
+        headers: &HeaderMap,
         extensions: &Extensions,
     ) -> Result<Caller, Status> {
-        let authorization = metadata.get("authorization");
-        let authorization = authorization.and_then(|value| value.to_str().ok());
-        let principal = self.sign_in(call, authorization, extensions).await?;
-        Ok(Caller::of(metadata, extensions, principal))
+        let principal = self
+            .sign_in(call, authorization(headers), extensions)
+            .await?;
+        Ok(Caller::of(headers, extensions, principal))
+    }
+
+    /// Gives a caller who has signed in with these headers the privileges of this moment.
+    ///
+    /// # Errors
+    /// The login is no longer valid, which is recorded like a failed one.
+    pub fn renew(
+        &self,
+        call: &'static str,
+        caller: &mut Caller,
+        headers: &HeaderMap,
+        extensions: &Extensions,
+    ) -> Result<(), Status> {
+        let renewed = caller.renew(&self.gate);
+        renewed.inspect_err(|_| self.record_failed_login(call, authorization(headers), extensions))
     }
 
     /// The event for the audit log of a call that begins. `None` if its class is not recorded.
@@ -131,6 +145,10 @@ impl Admission {
     pub(crate) fn snapshot(&self) -> Arc<CatalogSnapshot> {
         self.limiter.snapshot()
     }
+}
+
+fn authorization(headers: &HeaderMap) -> Option<&str> {
+    headers.get(AUTHORIZATION)?.to_str().ok()
 }
 
 /// Converts a refused login into a status that tells the client whether to retry or to use other

@@ -2,11 +2,16 @@
 
 use std::net::SocketAddr;
 
-use holdfast_access::{Gate, Principal};
+use holdfast_access::{Gate, Place, Principal, Privilege};
 use holdfast_meta::{CollectionMeta, DEFAULT_DATABASE};
 use holdfast_types::Failure;
-use http::Extensions;
-use tonic::{Status, metadata::MetadataMap, transport::server::TcpConnectInfo};
+use http::{Extensions, HeaderMap, HeaderName, HeaderValue};
+use tonic::{Status, transport::server::TcpConnectInfo};
+
+// A name that is given as text would be parsed again for every call.
+static DATABASE: HeaderName = HeaderName::from_static("dbname");
+static IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+static REQUEST_ID: HeaderName = HeaderName::from_static("client-request-id");
 
 /// Maximum length of an idempotency key, as in Milvus.
 const KEY_BYTES_MAX: usize = 256;
@@ -28,12 +33,12 @@ pub struct Caller {
 
 impl Caller {
     /// The sender of a request with these headers. Invalid metadata never fails a call.
-    pub fn of(metadata: &MetadataMap, extensions: &Extensions, principal: Principal) -> Self {
-        let database = metadata.get("dbname").and_then(|v| v.to_str().ok());
-        let header = |name: &str| metadata.get(name).map(|value| value.as_encoded_bytes());
-        let key = header("idempotency-key")
+    pub fn of(headers: &HeaderMap, extensions: &Extensions, principal: Principal) -> Self {
+        let database = headers.get(&DATABASE).and_then(|v| v.to_str().ok());
+        let header = |name: &HeaderName| headers.get(name).map(HeaderValue::as_bytes);
+        let key = header(&IDEMPOTENCY_KEY)
             .filter(|key| !key.is_empty())
-            .or_else(|| header("client-request-id")?.strip_prefix(KEY_PREFIX));
+            .or_else(|| header(&REQUEST_ID)?.strip_prefix(KEY_PREFIX));
         Self {
             idempotency_key: key.unwrap_or_default().into(),
             principal,
@@ -89,6 +94,12 @@ impl Caller {
     pub fn is_admin(&self) -> bool {
         let account = self.principal.account();
         account.is_none_or(|account| account.is_admin())
+    }
+
+    /// Whether the caller has a privilege at this place.
+    pub fn has(&self, privilege: Privilege, place: Place<'_>) -> bool {
+        let account = self.principal.account();
+        account.is_none_or(|account| account.allows(privilege, place))
     }
 
     /// Whether the caller may know that this database exists. Everybody knows the default one.

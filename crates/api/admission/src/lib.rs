@@ -4,8 +4,6 @@
 //! |-------------|--------------------------------------------------------------|
 //! | `admit`     | signs callers in, and checks their privileges                |
 //! | `caller`    | who makes a call, and with which database                    |
-//! | `needs`     | the privilege that each call of Milvus needs, and for what   |
-//! | `details`   | what the audit log says of such a call beside its target     |
 //! | `target`    | what a request is about, and whether its caller may do that  |
 //! | [`resolve`] | finds a collection by name, unless it is hidden              |
 //! | [`past`]    | names with a time                                            |
@@ -21,10 +19,8 @@ mod admin;
 mod admit;
 pub mod audit;
 mod caller;
-mod details;
 mod history;
 pub mod limits;
-mod needs;
 pub mod past;
 pub mod rbac;
 mod reader;
@@ -34,6 +30,5 @@ mod target;
 
 pub use admit::{Admission, Entrance};
 pub use caller::Caller;
-pub use needs::Needs;
 pub use reader::CollectionReader;
 pub use target::Target;

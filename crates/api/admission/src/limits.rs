@@ -33,7 +33,7 @@ use metrics::counter;
 use parking_lot::Mutex;
 use prost::Message;
 
-pub use denials::denial_of;
+pub use denials::Ddl;
 pub use options::{DefaultLimits, LimitOptions};
 pub use reservations::DiskReservation;
 

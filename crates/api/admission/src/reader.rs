@@ -34,7 +34,7 @@ impl Admission {
         request: Request<T>,
         names: fn(&T) -> (&str, &str),
     ) -> Result<(CollectionReader, T), Status> {
-        let caller = self.caller(call, request.metadata(), request.extensions());
+        let caller = self.caller(call, request.metadata().as_ref(), request.extensions());
         let caller = caller.await?;
         let request = request.into_inner();
         let (database, collection) = names(&request);

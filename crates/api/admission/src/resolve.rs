@@ -12,8 +12,18 @@ pub use holdfast_types::namespace::DEFAULT_PARTITION;
 
 use crate::{Caller, past};
 
-/// The full name of a collection in a request, whether the collection exists or not. Refuses names
-/// that no collection can have, so that later messages never echo a name of unlimited length.
+/// Refuses names that no collection can have, so that later messages never echo a name of unlimited
+/// length.
+///
+/// # Errors
+/// A name is invalid.
+pub fn check_names(caller: &Caller, database: &str, collection: &str) -> Result<(), Failure> {
+    check_name(NameOf::Database, caller.database(database))?;
+    past::refuse(collection)?;
+    check_name(NameOf::Collection, collection)
+}
+
+/// The full name of a collection in a request, whether the collection exists or not.
 ///
 /// # Errors
 /// A name is invalid.
@@ -22,12 +32,9 @@ pub fn target(
     database: &str,
     collection: &str,
 ) -> Result<CollectionName, Failure> {
-    let database = caller.database(database);
-    check_name(NameOf::Database, database)?;
-    past::refuse(collection)?;
-    check_name(NameOf::Collection, collection)?;
+    check_names(caller, database, collection)?;
     Ok(CollectionName {
-        database: database.to_owned(),
+        database: caller.database(database).to_owned(),
         collection: collection.to_owned(),
     })
 }
@@ -42,17 +49,15 @@ pub fn collection(
     database: &str,
     name: &str,
 ) -> Result<Arc<CollectionMeta>, Failure> {
-    let CollectionName {
-        database,
-        collection,
-    } = target(caller, database, name)?;
-    if !caller.sees_database(&database) {
-        return Err(database_not_found(&database));
+    check_names(caller, database, name)?;
+    let database = caller.database(database);
+    if !caller.sees_database(database) {
+        return Err(database_not_found(database));
     }
-    let found = snapshot.resolve(&database, &collection)?;
-    if caller.sees(&database, found) {
+    let found = snapshot.resolve(database, name)?;
+    if caller.sees(database, found) {
         Ok(Arc::clone(found))
     } else {
-        Err(collection_name_not_found(&database, &collection))
+        Err(collection_name_not_found(database, name))
     }
 }

@@ -3,9 +3,13 @@
 //! Nothing here is generic or `async`, so the HTTP server is compiled once, and with this crate's
 //! optimisation. Otherwise it would be compiled in the program's crate, which has less or none.
 
-use std::{convert::Infallible, sync::Arc};
+use std::{convert::Infallible, io, sync::Arc};
 
-use futures::{StreamExt, future::BoxFuture, stream};
+use futures::{
+    StreamExt,
+    future::BoxFuture,
+    stream::{self, BoxStream},
+};
 use tonic::{
     body::Body,
     codegen::http::{Request, Response},
@@ -32,18 +36,27 @@ impl Listener {
     /// Like [`Listener::serve`], but `handler` does its own routing.
     #[must_use]
     pub fn serve_handler(self, server: Server, handler: Handler, stop: Stop) -> Serving {
-        let service = tower::service_fn(move |request| handler(request));
-        Box::pin(server.serve_with_incoming_shutdown(service, self.boxed(), stop))
+        serve_handler(server, handler, self.boxed(), stop)
     }
 }
 
 impl Connection {
-    /// Like [`Listener::serve`]. It also ends when the connection is closed.
+    /// Like [`Listener::serve_handler`]. It also ends when the connection is closed.
     #[must_use]
-    pub fn serve(mut self, router: Router, stop: Stop) -> Serving {
+    pub fn serve_handler(mut self, server: Server, handler: Handler, stop: Stop) -> Serving {
         // The server stops when there are no more connections.
         let rest = stream::pending().take_until(self.dropped());
-        let connections = stream::iter([std::io::Result::Ok(self)]).chain(rest);
-        Box::pin(router.serve_with_incoming_shutdown(connections.boxed(), stop))
+        let connections = stream::iter([Ok(self)]).chain(rest);
+        serve_handler(server, handler, connections.boxed(), stop)
     }
+}
+
+fn serve_handler(
+    server: Server,
+    handler: Handler,
+    connections: BoxStream<'static, io::Result<Connection>>,
+    stop: Stop,
+) -> Serving {
+    let service = tower::service_fn(move |request| handler(request));
+    Box::pin(server.serve_with_incoming_shutdown(service, connections, stop))
 }

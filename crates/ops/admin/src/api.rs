@@ -86,9 +86,11 @@ impl Api {
         let is_operator =
             call.declared.for_operators && token.is_some_and(|it| entrance.gate.is_operator(it));
         let caller = if is_operator {
-            Caller::of(&headers, &extensions, Principal::Anybody)
+            Caller::of(headers.as_ref(), &extensions, Principal::Anybody)
         } else {
-            entrance.caller(call.name(), &headers, &extensions).await?
+            entrance
+                .caller(call.name(), headers.as_ref(), &extensions)
+                .await?
         };
         let request = call.decode(request, entrance.gate.clock().unix_ms());
         let encode = |request: &DynamicMessage| Bytes::from(request.encode_to_vec());

@@ -44,9 +44,7 @@ use tokio::{
     task::spawn_blocking,
     time::{Instant, timeout},
 };
-use tonic::{
-    Status, client::Grpc, metadata::MetadataMap, service::interceptor::InterceptedService,
-};
+use tonic::{Status, client::Grpc, service::interceptor::InterceptedService};
 
 use crate::{
     AdminService,
@@ -142,8 +140,9 @@ pub(crate) async fn answer(
     parts: Parts,
     body: Body,
 ) -> Result<Response, Refusal> {
-    let headers = MetadataMap::from_headers(parts.headers.clone());
-    let caller = entrance.caller(CALL, &headers, &parts.extensions).await?;
+    let caller = entrance
+        .caller(CALL, &parts.headers, &parts.extensions)
+        .await?;
     let mut body = body.into_data_stream();
     let (
         UploadRequest {

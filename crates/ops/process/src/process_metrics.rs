@@ -98,19 +98,7 @@ pub fn create_counters(config: &Config) {
         Code::Internal,
     ];
     if has(ConfiguredRole::Proxy) {
-        for rpc in [
-            "Insert",
-            "Upsert",
-            "Delete",
-            "Search",
-            "HybridSearch",
-            "Query",
-        ] {
-            for code in failures {
-                counter!("holdfast_proxy_requests_total", "rpc" => rpc, "outcome" => code.name())
-                    .increment(0);
-            }
-        }
+        holdfast_proxy::create_failure_counters(&failures);
     }
     if has(ConfiguredRole::StreamNode) {
         let full = Code::QuotaExceeded.name();

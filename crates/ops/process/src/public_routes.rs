@@ -56,13 +56,13 @@ pub async fn serve(
         .initial_connection_window_size(16 << 20)
         .http2_keepalive_interval(Some(Duration::from_secs(30)))
         .trace_fn(trace_context::server_span);
-    let age_max = admin.proxy.options().connection_age_max;
-    if !age_max.is_zero() {
-        let serving = connection_age::serve(listener, server, routes, age_max, shutdown.clone());
-        return Ok((health, shutdown.spawn(serving)));
-    }
     let milvus = admin.proxy.clone().into_server();
     let handler = shortcut::handler(milvus, Routes::from(routes).prepare());
+    let age_max = admin.proxy.options().connection_age_max;
+    if !age_max.is_zero() {
+        let serving = connection_age::serve(listener, server, handler, age_max, shutdown.clone());
+        return Ok((health, shutdown.spawn(serving)));
+    }
     let stop = Box::pin(shutdown.token().cancelled_owned());
     let serving = shutdown.spawn(listener.serve_handler(server, handler, stop));
     Ok((health, serving))

@@ -11,7 +11,7 @@ use tonic::{codegen::Service, service::Routes};
 pub(crate) fn handler(milvus: PublicServer, others: Routes) -> Handler {
     Arc::new(
         move |request| match PublicServer::call_of(request.uri().path()) {
-            Some(_) => milvus.clone().call(request),
+            Some(_) => milvus.answer(request),
             None => Box::pin(others.clone().call(request)),
         },
     )

@@ -8,7 +8,7 @@ use std::{
 
 use serde::Serialize;
 
-use crate::Proxy;
+use crate::{Proxy, call::Counted};
 
 /// Bucket `i` has the durations from 2^i to 2^(i+1) microseconds.
 const BUCKETS: usize = 32;
@@ -58,12 +58,11 @@ impl Proxy {
 }
 
 impl Counts {
-    pub(crate) fn add(&self, rpc: &str, took: Duration) {
-        let (count, times) = match rpc {
-            "Search" | "HybridSearch" => (&self.searches, &self.read_times),
-            "Query" => (&self.queries, &self.read_times),
-            "Insert" | "Upsert" | "Delete" => (&self.writes, &self.write_times),
-            _ => return,
+    pub(crate) fn add(&self, counted: Counted, took: Duration) {
+        let (count, times) = match counted {
+            Counted::Search => (&self.searches, &self.read_times),
+            Counted::Query => (&self.queries, &self.read_times),
+            Counted::Write => (&self.writes, &self.write_times),
         };
         count.fetch_add(1, Relaxed);
         times.add(took);

@@ -1,206 +1,134 @@
-//! What happens around the handler of every public call: admission, forwarding, metrics and audit.
+//! A public call, as its row in [`crate::grpc`] declares it.
 //!
-//! Requests and replies pass through here without their types, so this code is compiled once and
-//! not for each call.
+//! Requests and replies lose their types here, so that the driver is compiled once and not for each
+//! call.
 
-use std::{any::Any, panic::AssertUnwindSafe, pin::pin};
+mod kind;
+
+use std::{any::Any, future::ready, sync::Arc};
 
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use holdfast_access::Privilege;
-use holdfast_admission::{
-    Needs, Target,
-    audit::{self, Class},
-};
+use holdfast_admission::{Target, audit::Details};
+use holdfast_meta::CollectionMeta;
+use holdfast_proto::{codec, milvus::milvus, status};
 use holdfast_types::{Code, Failure};
-use prost::{DecodeError, Message};
-use tonic::{Request, Response, Status, metadata::AsciiMetadataValue};
+use prost::Message;
+use tonic::Status;
 
+pub(crate) use self::kind::{Awaited, Counted, Kind, Site};
 use crate::{
-    Proxy, catch_up, collection_metrics,
-    forward::{self, Answered},
-    metered, metrics,
-    moved_names::Original,
-    reply::{self, AnyReply, Pieces},
+    Proxy,
+    answer::CanFail,
+    reply::{AnyReply, Pieces, Reply},
     session::Caller,
-    slow,
 };
+
+/// One call of the public service.
+pub(crate) struct Call {
+    /// The name in the protocol, in metrics and in the audit log.
+    pub(crate) name: &'static str,
+    /// The call's index in [`crate::grpc::CALLS`].
+    pub(crate) position: usize,
+    pub(crate) kind: Kind,
+    /// What the caller needs on the request's target. `None` if every user may make the call.
+    pub(crate) privilege: Option<Privilege>,
+    pub(crate) decode: fn(Bytes) -> Result<Request, Status>,
+    pub(crate) handler: Handler,
+    /// See [`Report`].
+    pub(crate) report: fn(&Failure) -> Result<Pieces, Status>,
+}
+
+/// The function that answers a call.
+#[derive(Clone, Copy)]
+pub(crate) enum Handler {
+    Plain(for<'a> fn(&'a Proxy, &'a Caller, Request) -> Replying<'a>),
+    Read(ReadHandler),
+    Write(WriteHandler),
+}
+
+/// Reads rows of this collection, as of this timestamp of the past unless that is 0.
+pub(crate) type ReadHandler =
+    for<'a> fn(&'a Proxy, &'a Caller, Request, Arc<CollectionMeta>, u64) -> Replying<'a>;
+/// Changes rows of this collection.
+pub(crate) type WriteHandler =
+    for<'a> fn(&'a Proxy, &'a Caller, Request, Arc<CollectionMeta>) -> Replying<'a>;
+
+pub(crate) type Request = Box<dyn AnyRequest>;
+pub(crate) type Replying<'a> = BoxFuture<'a, Result<AnyReply, Failure>>;
 
 /// The request of any public call.
 pub(crate) trait AnyRequest: Any + Send + Sync {
-    /// The request's audit class, and the privilege that it needs.
-    fn kind(&self) -> (Class, Option<Privilege>);
-    /// The object that the request acts on.
-    fn subject(&self) -> Target<'_>;
-    /// The names that the audit log records for the request.
-    fn names(&self, caller: &Caller) -> audit::Names;
-    /// The encoded request, and the function that decodes it.
-    fn encoded(&self) -> (Bytes, Decode);
-}
+    /// The object that the request acts on, and on which its privilege is needed.
+    fn target(&self) -> Target<'_>;
 
-pub(crate) type Decode = fn(Bytes) -> Result<Box<dyn AnyRequest>, DecodeError>;
-
-impl<Q: Needs + Message + Default + 'static> AnyRequest for Q {
-    fn kind(&self) -> (Class, Option<Privilege>) {
-        (Q::CLASS, Q::PRIVILEGE)
+    /// What the audit log records beside the target.
+    fn details(&self, _: &Caller) -> Details {
+        Details::new()
     }
 
-    fn subject(&self) -> Target<'_> {
-        self.target()
-    }
-
-    fn names(&self, caller: &Caller) -> audit::Names {
-        audit::Names {
-            details: self.details(caller),
-            ..self.target().names(caller)
-        }
-    }
-
-    fn encoded(&self) -> (Bytes, Decode) {
-        let decode: Decode = |bytes| Ok(Box::new(Q::decode(bytes)?));
-        (self.encode_to_vec().into(), decode)
+    /// The timestamp of the past at which a search or a query reads; 0 for none.
+    fn travel_timestamp(&self) -> u64 {
+        0
     }
 }
 
-/// Answers a type-erased request, which it downcasts with [`typed`].
-pub(crate) type Handler = for<'a> fn(&'a Proxy, &'a Caller, Box<dyn AnyRequest>) -> Replying<'a>;
-pub(crate) type Replying<'a> = BoxFuture<'a, Result<AnyReply, Failure>>;
+/// The request of a call that is not built.
+pub(crate) struct Unread;
 
-/// Downcasts a request to its concrete type.
-pub(crate) fn typed<Q: AnyRequest>(request: Box<dyn AnyRequest>) -> Q {
+impl AnyRequest for Unread {
+    fn target(&self) -> Target<'_> {
+        Target::Nothing
+    }
+}
+
+/// Decodes a request, and hides its type.
+pub(crate) fn decode<Q: AnyRequest + Message + Default>(bytes: Bytes) -> Result<Request, Status> {
+    Ok(Box::new(codec::decode::<Q>(bytes)?))
+}
+
+/// Gives a request its type back.
+pub(crate) fn typed<Q: AnyRequest>(request: Request) -> Q {
     let request: Box<dyn Any> = request;
     *request.downcast().expect("a handler gets its own request")
 }
 
-/// An encoded answer, or a failure to report inside the response message. A caller who is not
-/// admitted gets a gRPC status.
-type Outcome = Result<Response<Result<Pieces, Failure>>, Status>;
-
-/// Admits a call and runs it, here or at another site.
-pub(crate) fn run<'p>(
-    proxy: &'p Proxy,
-    name: &'static str,
-    request: Request<Box<dyn AnyRequest>>,
-    handler: Handler,
-) -> BoxFuture<'p, Outcome> {
-    Box::pin(async move {
-        let refused = metered::refused(&request);
-        let bytes = metered::message_bytes(&request);
-        let origin = proxy.origin(request.metadata());
-        let original = request.extensions().get::<Original>().cloned();
-        let admitted = admit(proxy, name, request, refused.is_some());
-        let (caller, request, event) = admitted.await?;
-        let names = request.subject().names(&caller);
-        let counted = collection_metrics::Call::start(proxy, name, &names, bytes);
-        let _stopwatch = slow::Stopwatch::start(proxy, name, &caller, names);
-        let handler = |request| -> Replying<'_> {
-            match &original {
-                Some(original) => Box::pin(original.run(proxy, &caller, request, handler)),
-                None => handler(proxy, &caller, request),
-            }
-        };
-        let call = async {
-            match refused {
-                Some(failure) => Err(failure),
-                None => forward::run(proxy, name, &caller, origin, request, &handler).await,
-            }
-        };
-        // If `call` were passed by value, this future would hold its state three times.
-        let call = pin!(call);
-        Ok(record(proxy, name, event, counted, call).await)
-    })
+/// Hides the type of a handler's answer.
+pub(crate) fn erased<'a, A: Message + 'static>(
+    answering: impl Future<Output = Result<impl Into<Reply<A>> + 'static, Failure>> + Send + 'a,
+) -> Replying<'a> {
+    Box::pin(answering.map(|answer| Ok(answer?.into().erase())))
 }
 
-/// Admits a call: its caller is known and has the privilege that the call needs. Returns the
-/// caller, the request, and the event for the audit log.
-///
-/// Nobody reads the message of a request that was `cut_off` for lack of memory, so only its sender
-/// is checked.
-pub(crate) async fn admit(
-    proxy: &Proxy,
-    call: &'static str,
-    request: Request<Box<dyn AnyRequest>>,
-    cut_off: bool,
-) -> Result<(Caller, Box<dyn AnyRequest>, Option<audit::Pending>), Status> {
-    let admission = &proxy.admission;
-    let caller = admission.caller(call, request.metadata(), request.extensions());
-    let caller = caller.await?;
-    let request = request.into_inner();
-    if !cut_off {
-        // Catch up before checking the privilege, which depends on which collection has the name.
-        catch_up::before(proxy, call, &*request).await;
+/// How a call tells its client of a failure. Milvus's clients look for it inside an answer with the
+/// gRPC status OK, so only an answer that has no field for it fails with a status.
+pub(crate) trait Report {
+    fn report(failure: &Failure) -> Result<Pieces, Status> {
+        Err(status::tonic_status(failure))
     }
-    let (class, privilege) = request.kind();
-    let target = request.subject();
-    let event = admission.event(call, class, &caller, || request.names(&caller));
-    if !cut_off
-        && let Some(privilege) = privilege
-        && !admission.allows(&caller, privilege, &target)
-    {
-        return Err(admission.deny(call, event, target.denied(&caller, privilege)));
-    }
-    drop(target);
-    Ok((caller, request, event))
 }
 
-/// Admits a call that needs no privilege, and fails it.
-pub(crate) fn refuse<'p>(
-    proxy: &'p Proxy,
-    name: &'static str,
-    request: Request<()>,
-    failure: Failure,
-) -> BoxFuture<'p, Outcome> {
-    Box::pin(async move {
-        proxy
-            .admission
-            .caller(name, request.metadata(), request.extensions())
-            .await?;
-        Ok(record(proxy, name, None, None, std::future::ready(Err(failure))).await)
-    })
+impl<A: CanFail + Message> Report for A {
+    fn report(failure: &Failure) -> Result<Pieces, Status> {
+        Ok(Pieces::of(&A::failed(status::from_failure(failure))))
+    }
 }
 
-/// Runs a call, encodes its answer, and records how it ended.
-async fn record(
-    proxy: &Proxy,
-    rpc: &'static str,
-    event: Option<audit::Pending>,
-    counted: Option<collection_metrics::Call<'_>>,
-    call: impl Future<Output = Result<Answered, Failure>> + Send,
-) -> Response<Result<Pieces, Failure>> {
-    let timer = proxy.calls.start(rpc, &*proxy.clock);
-    // A panic fails its own call only. Without an answer the client would retry the call, and panic
-    // again here.
-    let done = AssertUnwindSafe(call).catch_unwind().await;
-    let result = done.unwrap_or_else(|_| Err(Failure::internal(format!("{rpc} panicked"))));
-    let bytes_max = proxy.options.answer_bytes_max;
-    let success = match &result {
-        Ok(answer) if answer.is_forwarded => metrics::FORWARDED,
-        _ => "ok",
-    };
-    let answer = result.and_then(|answer| {
-        let rows = answer.reply.rows;
-        let mut response = reply::encode(&proxy.budget, bytes_max, answer.reply)?;
-        if let Some(counted) = counted {
-            counted.succeeded(rows, reply::message_bytes(&response));
-        }
-        if let Some(change) = answer.change {
-            change.put(response.metadata_mut());
-        }
-        Ok(response.map(Ok))
-    });
-    let failure = answer.as_ref().err();
-    let outcome = failure.map_or(success, |failure| failure.code.name());
-    if let Some(event) = event {
-        event.done(outcome);
-    }
-    timer.done(&*proxy.clock, outcome, failure);
-    answer.unwrap_or_else(|why| {
-        let is_not_primary = why.code == Code::NotPrimary;
-        let mut answer = Response::new(Err(why));
-        if is_not_primary {
-            let yes = AsciiMetadataValue::from_static("1");
-            answer.metadata_mut().insert(forward::NOT_PRIMARY, yes);
-        }
-        answer
-    })
+impl Report for milvus::GetReplicateInfoResponse {}
+impl Report for milvus::ReplicateResponse {}
+
+/// The handler of a call that is not built.
+pub(crate) fn refuse_unbuilt(name: &str) -> Replying<'static> {
+    Box::pin(ready(Err(unbuilt(name))))
+}
+
+/// The failure of a call that is not built.
+pub(crate) fn unbuilt(name: &str) -> Failure {
+    Failure::new(
+        Code::Unsupported,
+        format!(
+            "{name} is not built in this version of Holdfast; docs/reference/compatibility.md lists what is"
+        ),
+    )
 }

@@ -4,54 +4,37 @@
 
 use std::{any::Any, time::Duration};
 
-use holdfast_admission::audit::Class;
 use holdfast_proto::milvus::milvus::DescribeCollectionRequest;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
-use crate::{Proxy, call::AnyRequest};
+use crate::{
+    Proxy,
+    call::{AnyRequest, Awaited, Kind},
+};
 
 /// How long a call waits for the latest changes.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 /// After a wait for the catalog has timed out, calls skip waiting for this long.
 const PAUSE: Duration = Duration::from_secs(5);
 
-/// The read calls that do not wait for the latest catalog.
-const AT_ONCE: [&str; 12] = [
-    // These calls learn of changes from the nodes that they ask.
-    "Search",
-    "HybridSearch",
-    "Query",
-    // These calls show nothing that the coordinator changes, or must be quick in an outage.
-    "GetVersion",
-    "CheckHealth",
-    "AllocTimestamp",
-    "GetMetrics",
-    "GetComponentStates",
-    "Dummy",
-    "ComputePhraseMatchSlop",
-    "GetReplicateConfiguration",
-    "GetReplicateInfo",
-];
-
 /// When a call last waited for the catalog in vain.
 #[derive(Default)]
 pub(crate) struct GivenUp(Mutex<Option<Instant>>);
 
 /// Waits for the definitions, or the users and roles, that a call answers from.
-pub(crate) async fn before(proxy: &Proxy, call: &str, request: &dyn AnyRequest) {
-    if proxy.replicas.is_none() {
+pub(crate) async fn before(proxy: &Proxy, kind: Kind, request: &dyn AnyRequest) {
+    // A standalone server makes all changes itself.
+    if proxy.node().is_empty() {
         return;
     }
-    match request.kind().0 {
-        Class::Read if !AT_ONCE.contains(&call) && !takes_any_age(request) => {
-            Box::pin(definitions(proxy)).await;
-        }
-        Class::Access => {
+    match kind.awaited() {
+        Some(Awaited::Definitions) if !takes_any_age(request) => Box::pin(definitions(proxy)).await,
+        Some(Awaited::Access) => {
             let access = proxy.admission.gate.access();
             drop(Box::pin(timeout(WAIT_MAX, access.refresh())).await);
         }
-        Class::Read | Class::Write | Class::Definition => {}
+        Some(Awaited::Definitions) | None => {}
     }
 }
 

@@ -26,7 +26,7 @@ use holdfast_types::CollectionId;
 use metrics::{gauge, with_local_recorder};
 use parking_lot::RwLock;
 
-pub(crate) use self::calls::Call;
+pub(crate) use self::calls::CollectionCall;
 use self::{calls::Calls, series::Series};
 use crate::Proxy;
 

@@ -118,7 +118,11 @@ pub(crate) fn caller(database: &str) -> Caller {
             .metadata_mut()
             .insert("dbname", database.parse().unwrap());
     }
-    Caller::of(request.metadata(), request.extensions(), Principal::Anybody)
+    Caller::of(
+        request.metadata().as_ref(),
+        request.extensions(),
+        Principal::Anybody,
+    )
 }
 
 /// A field that is neither the key nor anything else special.

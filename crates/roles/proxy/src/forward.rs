@@ -15,7 +15,6 @@ use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use holdfast_admission::limits;
 use holdfast_meta::topology::{Phase, Topology};
 use holdfast_runtime::{Backoff, MemoryKind, Reservation};
 use holdfast_types::{ChannelId, Code, Failure};
@@ -24,20 +23,20 @@ use tokio::{
     sync::watch,
     time::{Instant, sleep, timeout},
 };
-use tonic::{metadata::MetadataMap, transport::Channel};
+use tonic::transport::Channel;
 
 use crate::{
     Proxy,
-    call::{AnyRequest, Replying},
+    call::{AnyRequest, Call},
+    driver::Driver,
     reply::{AnyReply, Reply},
-    session::Caller,
 };
 use route::Route;
-use send::Unanswered;
-pub(crate) use send::{Change, NOT_PRIMARY, Origin};
+pub(crate) use send::{Change, NOT_PRIMARY};
+use send::{Origin, Unanswered};
 
 /// pymilvus looks for another primary when an error has this text.
-const REPLICATE_VIOLATION: &str = "STREAMING_CODE_REPLICATE_VIOLATION";
+pub(crate) const REPLICATE_VIOLATION: &str = "STREAMING_CODE_REPLICATE_VIOLATION";
 /// Pauses between attempts. A change of the topology ends them early.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
@@ -95,6 +94,31 @@ pub(crate) struct Answered {
     pub(crate) change: Option<Change>,
 }
 
+impl Answered {
+    /// An answer of this site, for whose change no other site waits.
+    pub(crate) fn here(reply: AnyReply) -> Self {
+        Self {
+            reply,
+            is_forwarded: false,
+            change: None,
+        }
+    }
+
+    fn forwarded(proxy: &Proxy, bytes: Bytes) -> Self {
+        let memory = proxy.budget.charge(MemoryKind::Query, bytes.len() as u64);
+        Self {
+            reply: Reply {
+                message: Box::new(()),
+                // The primary counts the rows.
+                rows: 0,
+                encoded: Some((vec![bytes], memory)),
+            },
+            is_forwarded: true,
+            change: None,
+        }
+    }
+}
+
 impl Proxy {
     /// Enables forwarding of calls to the other sites.
     #[must_use]
@@ -113,92 +137,14 @@ impl Proxy {
         let missing = || Failure::internal("this proxy knows no other sites");
         self.sites.as_deref().ok_or_else(missing)
     }
-
-    /// Where a call comes from, if it may have to be forwarded.
-    pub(crate) fn origin(&self, metadata: &MetadataMap) -> Option<Box<Origin>> {
-        let has_sites = self.sites.is_some() && self.snapshot().topology().is_some();
-        has_sites.then(|| Box::new(Origin::of(metadata)))
-    }
-}
-
-/// Answers a call with `handler`, or with the answer of another site.
-pub(crate) async fn run<'h>(
-    proxy: &Proxy,
-    call: &'static str,
-    caller: &Caller,
-    origin: Option<Box<Origin>>,
-    mut request: Box<dyn AnyRequest>,
-    handler: &(dyn Fn(Box<dyn AnyRequest>) -> Replying<'h> + Sync),
-) -> Result<Answered, Failure> {
-    let mut attempts = origin.and_then(|origin| {
-        let route = Route::of(&proxy.snapshot(), call, caller, &*request)?;
-        let (bytes, decode) = request.encoded();
-        Some((
-            Box::new(Attempts::new(proxy, call, *origin, route, bytes)),
-            decode,
-        ))
-    });
-    loop {
-        let _running = match &mut attempts {
-            None => None,
-            Some((attempts, _)) => match Box::pin(attempts.next()).await? {
-                Next::RunHere(running) => Some(running),
-                Next::Answer(bytes) => return Ok(forwarded(proxy, bytes)),
-            },
-        };
-        if !limits::denial_of(call).is_empty() {
-            proxy
-                .admission
-                .limiter
-                .admit_definition(caller, call, &request.subject())?;
-        }
-        let database = request.subject().database(&proxy.snapshot(), caller);
-        let answer = proxy.pool.serve(database.map(|id| id.0), handler(request));
-        let failure = match answer.await {
-            Err(failure) => failure,
-            Ok(reply) => {
-                let change = match &attempts {
-                    Some((attempts, _)) => Box::pin(attempts.change()).await,
-                    None => None,
-                };
-                return Ok(Answered {
-                    reply,
-                    is_forwarded: false,
-                    change,
-                });
-            }
-        };
-        match &mut attempts {
-            Some((attempts, decode)) if failure.code == Code::NotPrimary => {
-                request = decode(attempts.request.clone())
-                    .map_err(|error| Failure::internal(format!("{call}: {error}")))?;
-                attempts.refusal = Some(failure);
-            }
-            _ => return Err(failure),
-        }
-    }
-}
-
-fn forwarded(proxy: &Proxy, bytes: Bytes) -> Answered {
-    let memory = proxy.budget.charge(MemoryKind::Query, bytes.len() as u64);
-    Answered {
-        reply: Reply {
-            message: Box::new(()),
-            // The primary counts the rows.
-            rows: 0,
-            encoded: Some((vec![bytes], memory)),
-        },
-        is_forwarded: true,
-        change: None,
-    }
 }
 
 /// What becomes of a call.
-enum Next {
+pub(crate) enum Next {
     /// The call runs in this process, and counts as [`Running`] until the receiver is dropped.
     RunHere(watch::Receiver<()>),
     /// Another site has answered the call.
-    Answer(Bytes),
+    Answered(Answered),
 }
 
 /// Where the topology sends a call.
@@ -227,10 +173,10 @@ fn destination<'t>(topology: &'t Topology, route: &Route) -> Destination<'t> {
     }
 }
 
-/// The attempts of one call.
-struct Attempts<'p> {
+/// The attempts of one call to reach its primary.
+pub(crate) struct Forwarding<'p> {
     proxy: &'p Proxy,
-    call: &'static str,
+    call: &'p Call,
     origin: Origin,
     route: Route,
     request: Bytes,
@@ -243,32 +189,35 @@ struct Attempts<'p> {
     refusal: Option<Failure>,
 }
 
-impl<'p> Attempts<'p> {
-    fn new(
-        proxy: &'p Proxy,
-        call: &'static str,
-        origin: Origin,
-        route: Route,
-        request: Bytes,
-    ) -> Self {
-        Self {
+impl<'p> Forwarding<'p> {
+    /// Prepares to forward a request that has arrived as `message`. `None` if there are no other sites,
+    /// or any site can answer it.
+    pub(crate) fn of(
+        driver: Driver<'p>,
+        request: &dyn AnyRequest,
+        message: &Bytes,
+    ) -> Option<Box<Self>> {
+        let Driver { proxy, call, .. } = driver;
+        proxy.sites.as_ref()?;
+        let route = Route::of(&proxy.snapshot(), call.kind, driver.caller, request)?;
+        Some(Box::new(Self {
             _memory: proxy
                 .budget
-                .charge(MemoryKind::Incoming, request.len() as u64),
+                .charge(MemoryKind::Incoming, message.len() as u64),
             deadline: Instant::now() + proxy.options.forward_wait_max,
             backoff: Backoff::new(PAUSE_MIN, PAUSE_MAX),
             seen: None,
             refusal: None,
             proxy,
             call,
-            origin,
+            origin: Origin::of(driver.headers),
             route,
-            request,
-        }
+            request: message.clone(),
+        }))
     }
 
     /// Waits until the call may run here, or another site has answered it.
-    async fn next(&mut self) -> Result<Next, Failure> {
+    pub(crate) async fn next(&mut self) -> Result<Next, Failure> {
         loop {
             if let Some(refusal) = self.refusal.take() {
                 self.pause(refusal).await?;
@@ -295,14 +244,30 @@ impl<'p> Attempts<'p> {
             drop(running);
             // Two sites that each name the other must not pass a call back and forth.
             if self.origin.is_forwarded || !self.proxy.options.forward_writes {
-                let text = format!("this site is a standby: send {} to {address}", self.call);
+                let text = format!(
+                    "this site is a standby: send {} to {address}",
+                    self.call.name
+                );
                 return Err(not_primary(&text));
             }
             match self.forward(address).await {
-                Ok(answer) => return Ok(Next::Answer(answer)),
+                Ok(answer) => return Ok(Next::Answered(Answered::forwarded(self.proxy, answer))),
                 Err(Unanswered::NotDone(refusal)) => self.refusal = Some(refusal),
                 Err(Unanswered::Failed(failure)) => return Err(failure),
             }
+        }
+    }
+
+    /// Notes that the call has done nothing here, because this site is no longer the primary.
+    pub(crate) fn refused_here(&mut self, refusal: Failure) {
+        self.refusal = Some(refusal);
+    }
+
+    /// The answer of a call that has run here.
+    pub(crate) async fn answered_here(&self, reply: AnyReply) -> Answered {
+        Answered {
+            change: self.change().await,
+            ..Answered::here(reply)
         }
     }
 
@@ -322,7 +287,7 @@ impl<'p> Attempts<'p> {
     /// After a forwarded DDL call has run here, the term and revision that the forwarding site must
     /// wait for.
     async fn change(&self) -> Option<Change> {
-        if !self.origin.is_forwarded || !self.route.changes_definitions {
+        if !self.origin.is_forwarded || !self.call.kind.changes_definitions() {
             return None;
         }
         let term = self.seen.as_ref()?.group(&self.route.group)?.term;
@@ -355,7 +320,7 @@ impl<'p> Attempts<'p> {
         };
         let request = self.request.clone();
         let (answer, change) = tokio::select! {
-            answer = send::send(channel, address, self.call, &self.origin, request) => answer?,
+            answer = send::send(channel, address, self.call.name, &self.origin, request) => answer?,
             () = replaced => return Err(send::outcome_unknown(address, "it was replaced")),
         };
         if let Some(Change { term, revision }) = change {
@@ -367,7 +332,7 @@ impl<'p> Attempts<'p> {
             match timeout(proxy.options.read_wait_max, catching_up).await {
                 Ok(Ok(())) => {}
                 late => tracing::warn!(
-                    call = self.call,
+                    call = self.call.name,
                     why = ?late,
                     "the primary has answered a call, but its change has not arrived here"
                 ),
@@ -383,6 +348,3 @@ fn not_primary(problem: &str) -> Failure {
         format!("{problem} ({REPLICATE_VIOLATION})"),
     )
 }
-
-#[cfg(test)]
-mod tests;

@@ -1,353 +1,461 @@
-//! The public service, call by call. Wire types end here: one function answers each call.
+//! The table of public calls. All that the server does with a call follows from its row:
 //!
-//! A call reports its failure inside its answer, with gRPC status OK, as Milvus clients expect it.
-//! Calls that are not built report that in the same way.
+//! ```text
+//! Name method(Request) -> Answer = the function that answers it,
+//!     is its Kind, about its target, needs a Privilege or only a login[, records details];
+//! ```
+//!
+//! [`Kind`] decides where the call runs, what it waits for, how it is limited and counted, and which
+//! arguments its function takes. The target is a rule of [`declare`] or a function of [`targets`].
+//! The audit log records the target, and the details: `(key = field)`, or a function of [`details`].
+//!
+//! Privileges are those that Milvus requires. Where it requires none, the call either has no
+//! target, or shows only what its caller may know, or needs the privilege to know the collection.
 
-use holdfast_admission::rbac;
-use holdfast_proto::milvus::{common, feder, milvus};
+#[macro_use]
+mod declare;
+mod details;
+mod targets;
+
+use holdfast_access::Privilege;
+use holdfast_admission::{Target, audit::Details, limits::Ddl, rbac};
 
 use crate::{
-    call, ddl,
+    call::{self, AnyRequest, Call, Handler, Kind, Site},
+    ddl,
     ddl::{file_resource, groups},
     imports, info, namespaces, read, replication,
-    reply::Reply,
-    route::{self, Route},
-    session, snapshots, write,
+    session::{self, Caller},
+    snapshots, write,
 };
 
-/// The service from a table. Each row has the name of a call, its method, the types of its request
-/// and answer, the function that answers it, and the part of the proxy that it takes if not the whole.
-macro_rules! service {
-    (
-        built { $($call:ident $method:ident($request:ty) -> $answer:ty = $function:path $(, $part:ident)?;)* }
-        unbuilt { $($not:ident $none:ident($asked:ty) -> $nothing:ty;)* }
-    ) => {
-        /// The calls that are implemented.
-        pub const BUILT: &[&str] = &[$(stringify!($call),)* "GetReplicateInfo"];
-        /// The calls that only report that they are not implemented.
-        pub const UNBUILT: &[&str] = &[
-            $(stringify!($not),)*
-            "DumpMessages",
-            "CreateReplicateStream",
-        ];
-
-        /// The route of a call, and its name for metrics and the audit log, which never contain what a
-        /// client made up.
-        pub(crate) fn route_of(name: &str) -> Option<(&'static str, Route)> {
-            Some(match name {
-                $(stringify!($call) => {
-                    let handler: call::Handler = |proxy, caller, request| {
-                        let request: $request = call::typed(request);
-                        Box::pin(async move {
-                            $(let proxy = &proxy.$part;)?
-                            let reply: Reply<$answer> = $function(proxy, caller, request).await?.into();
-                            Ok(reply.erase())
-                        })
-                    };
-                    let decode = route::decode::<$request>;
-                    let failed = route::failed::<$answer>;
-                    (stringify!($call), Route::Built { decode, handler, failed })
-                })*
-                $(stringify!($not) => {
-                    (stringify!($not), Route::Unbuilt { failed: route::failed::<$nothing> })
-                })*
-                // A stream of one message is sent like a single answer.
-                "DumpMessages" => {
-                    let failed = route::failed::<milvus::DumpMessagesResponse>;
-                    ("DumpMessages", Route::Unbuilt { failed })
-                }
-                "GetReplicateInfo" => ("GetReplicateInfo", Route::GetReplicateInfo),
-                "CreateReplicateStream" => ("CreateReplicateStream", Route::UnbuiltStream),
-                _ => return None,
-            })
-        }
-
-        #[expect(dead_code, reason = "it compiles only if the table has the types of the protocol")]
-        fn check_types(service: &impl milvus::milvus_service_server::MilvusService) {
-            fn answers<A>(_: impl Future<Output = Result<tonic::Response<A>, tonic::Status>>) {}
-            $(answers::<$answer>(service.$method(tonic::Request::new(<$request>::default())));)*
-            $(answers::<$nothing>(service.$none(tonic::Request::new(<$asked>::default())));)*
-        }
-    };
+/// The messages of the service.
+mod wire {
+    pub(super) use holdfast_proto::milvus::{common::Status, feder::*, milvus::*};
 }
 
-service! {
+calls! {
     built {
-        GetVersion get_version(milvus::GetVersionRequest)
-            -> milvus::GetVersionResponse = session::version;
-        CheckHealth check_health(milvus::CheckHealthRequest)
-            -> milvus::CheckHealthResponse = session::check_health;
-        Connect connect(milvus::ConnectRequest)
-            -> milvus::ConnectResponse = session::connect;
-        AllocTimestamp alloc_timestamp(milvus::AllocTimestampRequest)
-            -> milvus::AllocTimestampResponse = session::alloc_timestamp;
-        GetMetrics get_metrics(milvus::GetMetricsRequest)
-            -> milvus::GetMetricsResponse = info::system::metrics;
-        GetComponentStates get_component_states(milvus::GetComponentStatesRequest)
-            -> milvus::ComponentStates = info::system::states;
-        Dummy dummy(milvus::DummyRequest)
-            -> milvus::DummyResponse = info::system::dummy;
-        CreateDatabase create_database(milvus::CreateDatabaseRequest)
-            -> common::Status = ddl::database::create;
-        DropDatabase drop_database(milvus::DropDatabaseRequest)
-            -> common::Status = ddl::database::drop;
-        ListDatabases list_databases(milvus::ListDatabasesRequest)
-            -> milvus::ListDatabasesResponse = ddl::database::list;
-        AlterDatabase alter_database(milvus::AlterDatabaseRequest)
-            -> common::Status = ddl::database::alter;
-        DescribeDatabase describe_database(milvus::DescribeDatabaseRequest)
-            -> milvus::DescribeDatabaseResponse = ddl::database::describe;
-        CreateCollection create_collection(milvus::CreateCollectionRequest)
-            -> common::Status = ddl::collection::create;
-        DropCollection drop_collection(milvus::DropCollectionRequest)
-            -> common::Status = ddl::collection::drop;
-        HasCollection has_collection(milvus::HasCollectionRequest)
-            -> milvus::BoolResponse = ddl::collection::has;
-        DescribeCollection describe_collection(milvus::DescribeCollectionRequest)
-            -> milvus::DescribeCollectionResponse = ddl::collection::describe;
-        BatchDescribeCollection batch_describe_collection(milvus::BatchDescribeCollectionRequest)
-            -> milvus::BatchDescribeCollectionResponse = info::collections::describe;
-        GetCollectionStatistics get_collection_statistics(milvus::GetCollectionStatisticsRequest)
-            -> milvus::GetCollectionStatisticsResponse = info::statistics::collection;
-        ShowCollections show_collections(milvus::ShowCollectionsRequest)
-            -> milvus::ShowCollectionsResponse = ddl::collection::show;
-        AlterCollection alter_collection(milvus::AlterCollectionRequest)
-            -> common::Status = ddl::collection::alter;
-        AlterCollectionField alter_collection_field(milvus::AlterCollectionFieldRequest)
-            -> common::Status = ddl::field::alter;
-        TruncateCollection truncate_collection(milvus::TruncateCollectionRequest)
-            -> milvus::TruncateCollectionResponse = ddl::collection::truncate;
-        AddCollectionField add_collection_field(milvus::AddCollectionFieldRequest)
-            -> common::Status = ddl::field::add;
-        AddCollectionStructField add_collection_struct_field(milvus::AddCollectionStructFieldRequest)
-            -> common::Status = ddl::field::add_struct;
-        RenameCollection rename_collection(milvus::RenameCollectionRequest)
-            -> common::Status = ddl::collection::rename;
-        AlterCollectionSchema alter_collection_schema(milvus::AlterCollectionSchemaRequest)
-            -> milvus::AlterCollectionSchemaResponse = ddl::field::alter_schema;
-        AddCollectionFunction add_collection_function(milvus::AddCollectionFunctionRequest)
-            -> common::Status = ddl::function::add;
-        AlterCollectionFunction alter_collection_function(milvus::AlterCollectionFunctionRequest)
-            -> common::Status = ddl::function::alter;
-        DropCollectionFunction drop_collection_function(milvus::DropCollectionFunctionRequest)
-            -> common::Status = ddl::function::drop;
-        CreateAlias create_alias(milvus::CreateAliasRequest)
-            -> common::Status = ddl::alias::create;
-        DropAlias drop_alias(milvus::DropAliasRequest)
-            -> common::Status = ddl::alias::drop;
-        AlterAlias alter_alias(milvus::AlterAliasRequest)
-            -> common::Status = ddl::alias::alter;
-        DescribeAlias describe_alias(milvus::DescribeAliasRequest)
-            -> milvus::DescribeAliasResponse = ddl::alias::describe;
-        ListAliases list_aliases(milvus::ListAliasesRequest)
-            -> milvus::ListAliasesResponse = ddl::alias::list;
-        CreatePartition create_partition(milvus::CreatePartitionRequest)
-            -> common::Status = ddl::partition::create;
-        DropPartition drop_partition(milvus::DropPartitionRequest)
-            -> common::Status = ddl::partition::drop;
-        HasPartition has_partition(milvus::HasPartitionRequest)
-            -> milvus::BoolResponse = ddl::partition::has;
-        GetPartitionStatistics get_partition_statistics(milvus::GetPartitionStatisticsRequest)
-            -> milvus::GetPartitionStatisticsResponse = info::statistics::partition;
-        ShowPartitions show_partitions(milvus::ShowPartitionsRequest)
-            -> milvus::ShowPartitionsResponse = ddl::partition::show;
-        CreateNamespace create_namespace(milvus::CreateNamespaceRequest) -> milvus::CreateNamespaceResponse = namespaces::calls::create;
-        DescribeNamespace describe_namespace(milvus::DescribeNamespaceRequest) -> milvus::DescribeNamespaceResponse = namespaces::calls::describe;
-        ListNamespaces list_namespaces(milvus::ListNamespacesRequest) -> milvus::ListNamespacesResponse = namespaces::calls::list;
-        DropNamespace drop_namespace(milvus::DropNamespaceRequest) -> milvus::DropNamespaceResponse = namespaces::calls::drop;
-        HasNamespace has_namespace(milvus::HasNamespaceRequest) -> milvus::HasNamespaceResponse = namespaces::calls::has;
-        GetNamespaceStats get_namespace_stats(milvus::GetNamespaceStatsRequest) -> milvus::GetNamespaceStatsResponse = namespaces::calls::stats;
-        CreateIndex create_index(milvus::CreateIndexRequest)
-            -> common::Status = ddl::index::create;
-        AlterIndex alter_index(milvus::AlterIndexRequest)
-            -> common::Status = ddl::index::alter;
-        DescribeIndex describe_index(milvus::DescribeIndexRequest)
-            -> milvus::DescribeIndexResponse = ddl::index::describe;
-        GetIndexStatistics get_index_statistics(milvus::GetIndexStatisticsRequest)
-            -> milvus::GetIndexStatisticsResponse = ddl::index::statistics;
-        GetIndexState get_index_state(milvus::GetIndexStateRequest)
-            -> milvus::GetIndexStateResponse = ddl::index::state;
-        GetIndexBuildProgress get_index_build_progress(milvus::GetIndexBuildProgressRequest)
-            -> milvus::GetIndexBuildProgressResponse = ddl::index::build_progress;
-        DropIndex drop_index(milvus::DropIndexRequest)
-            -> common::Status = ddl::index::drop;
-        LoadCollection load_collection(milvus::LoadCollectionRequest)
-            -> common::Status = ddl::load::collection;
-        Prewarm prewarm(milvus::PrewarmRequest)
-            -> milvus::PrewarmResponse = ddl::prewarm::start;
-        DescribePrewarmTask describe_prewarm_task(milvus::DescribePrewarmTaskRequest)
-            -> milvus::DescribePrewarmTaskResponse = ddl::prewarm::describe;
-        ReleaseCollection release_collection(milvus::ReleaseCollectionRequest)
-            -> common::Status = ddl::load::release_collection;
-        LoadPartitions load_partitions(milvus::LoadPartitionsRequest)
-            -> common::Status = ddl::load::partitions;
-        ReleasePartitions release_partitions(milvus::ReleasePartitionsRequest)
-            -> common::Status = ddl::load::release_partitions;
-        GetLoadingProgress get_loading_progress(milvus::GetLoadingProgressRequest)
-            -> milvus::GetLoadingProgressResponse = ddl::load::progress;
-        GetLoadState get_load_state(milvus::GetLoadStateRequest)
-            -> milvus::GetLoadStateResponse = ddl::load::state;
-        Insert insert(milvus::InsertRequest)
-            -> milvus::MutationResult = write::insert::insert;
-        Delete delete(milvus::DeleteRequest)
-            -> milvus::MutationResult = write::delete::delete;
-        Upsert upsert(milvus::UpsertRequest)
-            -> milvus::MutationResult = write::upsert::upsert;
-        Search search(milvus::SearchRequest)
-            -> milvus::SearchResults = read::search::search;
-        HybridSearch hybrid_search(milvus::HybridSearchRequest)
-            -> milvus::SearchResults = read::hybrid::hybrid_search;
-        Query query(milvus::QueryRequest)
-            -> milvus::QueryResults = read::query::query;
-        Flush flush(milvus::FlushRequest)
-            -> milvus::FlushResponse = info::flush::flush;
-        FlushAll flush_all(milvus::FlushAllRequest)
-            -> milvus::FlushAllResponse = info::flush::flush_all;
-        GetFlushState get_flush_state(milvus::GetFlushStateRequest)
-            -> milvus::GetFlushStateResponse = info::flush::state;
-        GetFlushAllState get_flush_all_state(milvus::GetFlushAllStateRequest)
-            -> milvus::GetFlushAllStateResponse = info::flush::all_state;
-        GetPersistentSegmentInfo get_persistent_segment_info(milvus::GetPersistentSegmentInfoRequest)
-            -> milvus::GetPersistentSegmentInfoResponse = info::segments::persistent;
-        GetQuerySegmentInfo get_query_segment_info(milvus::GetQuerySegmentInfoRequest)
-            -> milvus::GetQuerySegmentInfoResponse = info::segments::loaded;
-        GetCompactionState get_compaction_state(milvus::GetCompactionStateRequest)
-            -> milvus::GetCompactionStateResponse = info::compaction::state;
-        ManualCompaction manual_compaction(milvus::ManualCompactionRequest)
-            -> milvus::ManualCompactionResponse = info::compaction::compact;
-        GetCompactionStateWithPlans get_compaction_state_with_plans(milvus::GetCompactionPlansRequest)
-            -> milvus::GetCompactionPlansResponse = info::compaction::state_with_plans;
-        Import import(milvus::ImportRequest)
-            -> milvus::ImportResponse = imports::calls::start;
-        GetImportState get_import_state(milvus::GetImportStateRequest)
-            -> milvus::GetImportStateResponse = imports::calls::state;
-        ListImportTasks list_import_tasks(milvus::ListImportTasksRequest)
-            -> milvus::ListImportTasksResponse = imports::calls::list;
-        RunAnalyzer run_analyzer(milvus::RunAnalyzerRequest)
-            -> milvus::RunAnalyzerResponse = info::analyzer::run;
-        AddFileResource add_file_resource(milvus::AddFileResourceRequest)
-            -> common::Status = file_resource::add;
-        RemoveFileResource remove_file_resource(milvus::RemoveFileResourceRequest)
-            -> common::Status = file_resource::remove;
-        ListFileResources list_file_resources(milvus::ListFileResourcesRequest)
-            -> milvus::ListFileResourcesResponse = file_resource::list;
-        ComputePhraseMatchSlop compute_phrase_match_slop(milvus::ComputePhraseMatchSlopRequest)
-            -> milvus::ComputePhraseMatchSlopResponse = info::analyzer::phrase_slop;
-        GetReplicas get_replicas(milvus::GetReplicasRequest)
-            -> milvus::GetReplicasResponse = ddl::load::replicas;
-        LoadBalance load_balance(milvus::LoadBalanceRequest)
-            -> common::Status = ddl::load::balance;
-        CreateResourceGroup create_resource_group(milvus::CreateResourceGroupRequest)
-            -> common::Status = groups::create;
-        DropResourceGroup drop_resource_group(milvus::DropResourceGroupRequest)
-            -> common::Status = groups::drop;
-        UpdateResourceGroups update_resource_groups(milvus::UpdateResourceGroupsRequest)
-            -> common::Status = groups::update;
-        TransferNode transfer_node(milvus::TransferNodeRequest)
-            -> common::Status = groups::transfer_node;
-        TransferReplica transfer_replica(milvus::TransferReplicaRequest)
-            -> common::Status = groups::transfer_replica;
-        ListResourceGroups list_resource_groups(milvus::ListResourceGroupsRequest)
-            -> milvus::ListResourceGroupsResponse = groups::list;
-        DescribeResourceGroup describe_resource_group(milvus::DescribeResourceGroupRequest)
-            -> milvus::DescribeResourceGroupResponse = groups::describe;
-        CreateSnapshot create_snapshot(milvus::CreateSnapshotRequest)
-            -> common::Status = snapshots::create;
-        DropSnapshot drop_snapshot(milvus::DropSnapshotRequest)
-            -> common::Status = snapshots::drop;
-        ListSnapshots list_snapshots(milvus::ListSnapshotsRequest)
-            -> milvus::ListSnapshotsResponse = snapshots::list;
-        DescribeSnapshot describe_snapshot(milvus::DescribeSnapshotRequest)
-            -> milvus::DescribeSnapshotResponse = snapshots::describe;
-        RestoreSnapshot restore_snapshot(milvus::RestoreSnapshotRequest)
-            -> milvus::RestoreSnapshotResponse = snapshots::restore;
-        GetRestoreSnapshotState get_restore_snapshot_state(milvus::GetRestoreSnapshotStateRequest)
-            -> milvus::GetRestoreSnapshotStateResponse = snapshots::restore_state;
-        ListRestoreSnapshotJobs list_restore_snapshot_jobs(milvus::ListRestoreSnapshotJobsRequest)
-            -> milvus::ListRestoreSnapshotJobsResponse = snapshots::list_restores;
-        PinSnapshotData pin_snapshot_data(milvus::PinSnapshotDataRequest)
-            -> milvus::PinSnapshotDataResponse = snapshots::pin;
-        UnpinSnapshotData unpin_snapshot_data(milvus::UnpinSnapshotDataRequest)
-            -> common::Status = snapshots::unpin;
-        CreateCredential create_credential(milvus::CreateCredentialRequest)
-            -> common::Status = rbac::users::create, admission;
-        UpdateCredential update_credential(milvus::UpdateCredentialRequest)
-            -> common::Status = rbac::users::update, admission;
-        DeleteCredential delete_credential(milvus::DeleteCredentialRequest)
-            -> common::Status = rbac::users::drop, admission;
-        ListCredUsers list_cred_users(milvus::ListCredUsersRequest)
-            -> milvus::ListCredUsersResponse = rbac::users::list, admission;
-        CreateRole create_role(milvus::CreateRoleRequest)
-            -> common::Status = rbac::roles::create, admission;
-        AlterRole alter_role(milvus::AlterRoleRequest)
-            -> common::Status = rbac::roles::alter, admission;
-        DropRole drop_role(milvus::DropRoleRequest)
-            -> common::Status = rbac::roles::drop, admission;
-        OperateUserRole operate_user_role(milvus::OperateUserRoleRequest)
-            -> common::Status = rbac::roles::operate, admission;
-        SelectRole select_role(milvus::SelectRoleRequest)
-            -> milvus::SelectRoleResponse = rbac::roles::select, admission;
-        SelectUser select_user(milvus::SelectUserRequest)
-            -> milvus::SelectUserResponse = rbac::users::select, admission;
-        OperatePrivilege operate_privilege(milvus::OperatePrivilegeRequest)
-            -> common::Status = rbac::grants::operate, admission;
-        OperatePrivilegeV2 operate_privilege_v2(milvus::OperatePrivilegeV2Request)
-            -> common::Status = rbac::grants::operate_v2, admission;
-        SelectGrant select_grant(milvus::SelectGrantRequest)
-            -> milvus::SelectGrantResponse = rbac::grants::select, admission;
-        BackupRBAC backup_rbac(milvus::BackupRbacMetaRequest)
-            -> milvus::BackupRbacMetaResponse = rbac::backup::back_up, admission;
-        RestoreRBAC restore_rbac(milvus::RestoreRbacMetaRequest)
-            -> common::Status = rbac::backup::restore, admission;
-        CreatePrivilegeGroup create_privilege_group(milvus::CreatePrivilegeGroupRequest)
-            -> common::Status = rbac::groups::create, admission;
-        DropPrivilegeGroup drop_privilege_group(milvus::DropPrivilegeGroupRequest)
-            -> common::Status = rbac::groups::drop, admission;
-        ListPrivilegeGroups list_privilege_groups(milvus::ListPrivilegeGroupsRequest)
-            -> milvus::ListPrivilegeGroupsResponse = rbac::groups::list, admission;
-        OperatePrivilegeGroup operate_privilege_group(milvus::OperatePrivilegeGroupRequest)
-            -> common::Status = rbac::groups::operate, admission;
-        UpdateReplicateConfiguration update_replicate_configuration(milvus::UpdateReplicateConfigurationRequest)
-            -> common::Status = replication::update;
-        GetReplicateConfiguration get_replicate_configuration(milvus::GetReplicateConfigurationRequest)
-            -> milvus::GetReplicateConfigurationResponse = replication::configuration;
+        // Rows
+        Search search(SearchRequest) -> SearchResults = read::search::search,
+            is Search, about collection, needs Search;
+        HybridSearch hybrid_search(HybridSearchRequest) -> SearchResults
+            = read::hybrid::hybrid_search,
+            is Search, about collection, needs Search;
+        Query query(QueryRequest) -> QueryResults = read::query::query,
+            is Query, about collection, needs Query;
+        Insert insert(InsertRequest) -> MutationResult = write::insert::insert,
+            is Write, about collection, needs Insert;
+        Upsert upsert(UpsertRequest) -> MutationResult = write::upsert::upsert,
+            is Write, about collection, needs Upsert;
+        Delete delete(DeleteRequest) -> MutationResult = write::delete::delete,
+            is Write, about collection, needs Delete;
+
+        // Connections and the server
+        GetVersion get_version(GetVersionRequest) -> GetVersionResponse = session::version,
+            is Probe, about nothing, needs login;
+        CheckHealth check_health(CheckHealthRequest) -> CheckHealthResponse = session::check_health,
+            is Probe, about nothing, needs login;
+        Connect connect(ConnectRequest) -> ConnectResponse = session::connect,
+            is Description, about nothing, needs login;
+        AllocTimestamp alloc_timestamp(AllocTimestampRequest) -> AllocTimestampResponse
+            = session::alloc_timestamp,
+            is Probe, about nothing, needs login;
+        GetMetrics get_metrics(GetMetricsRequest) -> GetMetricsResponse = info::system::metrics,
+            is Probe, about nothing, needs login;
+        GetComponentStates get_component_states(GetComponentStatesRequest) -> ComponentStates
+            = info::system::states,
+            is Probe, about nothing, needs login;
+        Dummy dummy(DummyRequest) -> DummyResponse = info::system::dummy,
+            is Probe, about nothing, needs login;
+
+        // Databases
+        CreateDatabase create_database(CreateDatabaseRequest) -> Status = ddl::database::create,
+            is Definition(Site::Primary, Ddl::Exempt), about database, needs CreateDatabase;
+        DropDatabase drop_database(DropDatabaseRequest) -> Status = ddl::database::drop,
+            is Definition(Site::Primary, Ddl::Exempt), about database, needs DropDatabase;
+        ListDatabases list_databases(ListDatabasesRequest) -> ListDatabasesResponse
+            = ddl::database::list,
+            is Description, about nothing, needs login;
+        AlterDatabase alter_database(AlterDatabaseRequest) -> Status = ddl::database::alter,
+            is Definition(Site::Primary, Ddl::Exempt), about database, needs AlterDatabase,
+            records altered_database;
+        DescribeDatabase describe_database(DescribeDatabaseRequest) -> DescribeDatabaseResponse
+            = ddl::database::describe,
+            is Description, about database, needs DescribeDatabase;
+
+        // Collections
+        CreateCollection create_collection(CreateCollectionRequest) -> Status
+            = ddl::collection::create,
+            is Definition(Site::Primary, Ddl::Collection), about collection, needs CreateCollection;
+        DropCollection drop_collection(DropCollectionRequest) -> Status = ddl::collection::drop,
+            is Definition(Site::Primary, Ddl::Removal), about collection, needs DropCollection;
+        HasCollection has_collection(HasCollectionRequest) -> BoolResponse = ddl::collection::has,
+            is Description, about collection, needs login;
+        DescribeCollection describe_collection(DescribeCollectionRequest)
+            -> DescribeCollectionResponse = ddl::collection::describe,
+            is Description, about collection_or_id, needs DescribeCollection;
+        BatchDescribeCollection batch_describe_collection(BatchDescribeCollectionRequest)
+            -> BatchDescribeCollectionResponse = info::collections::describe,
+            is Description, about database, needs login;
+        GetCollectionStatistics get_collection_statistics(GetCollectionStatisticsRequest)
+            -> GetCollectionStatisticsResponse = info::statistics::collection,
+            is Description, about collection, needs GetStatistics;
+        ShowCollections show_collections(ShowCollectionsRequest) -> ShowCollectionsResponse
+            = ddl::collection::show,
+            is Description, about database, needs login;
+        AlterCollection alter_collection(AlterCollectionRequest) -> Status = ddl::collection::alter,
+            is Definition(Site::Primary, Ddl::Collection), about collection_or_id,
+            needs CreateCollection, records altered_collection;
+        AlterCollectionField alter_collection_field(AlterCollectionFieldRequest) -> Status
+            = ddl::field::alter,
+            is Definition(Site::Primary, Ddl::Collection), about collection, needs CreateCollection;
+        TruncateCollection truncate_collection(TruncateCollectionRequest)
+            -> TruncateCollectionResponse = ddl::collection::truncate,
+            is Definition(Site::Primary, Ddl::Truncation), about collection, needs DropCollection;
+        AddCollectionField add_collection_field(AddCollectionFieldRequest) -> Status
+            = ddl::field::add,
+            is Definition(Site::Primary, Ddl::Collection), about collection_or_id,
+            needs AddCollectionField;
+        AddCollectionStructField add_collection_struct_field(AddCollectionStructFieldRequest)
+            -> Status = ddl::field::add_struct,
+            is Definition(Site::Primary, Ddl::Collection), about collection_or_id,
+            needs AddCollectionField;
+        RenameCollection rename_collection(RenameCollectionRequest) -> Status
+            = ddl::collection::rename,
+            is Definition(Site::Primary, Ddl::Collection), about both_names, needs RenameCollection,
+            records renamed_collection;
+        AlterCollectionSchema alter_collection_schema(AlterCollectionSchemaRequest)
+            -> AlterCollectionSchemaResponse = ddl::field::alter_schema,
+            is Definition(Site::Primary, Ddl::Collection), about collection_or_id,
+            needs AlterCollectionSchema;
+        AddCollectionFunction add_collection_function(AddCollectionFunctionRequest) -> Status
+            = ddl::function::add,
+            is Definition(Site::Primary, Ddl::Collection), about collection_or_id,
+            needs CreateCollection;
+        AlterCollectionFunction alter_collection_function(AlterCollectionFunctionRequest) -> Status
+            = ddl::function::alter,
+            is Definition(Site::Primary, Ddl::Collection), about collection_or_id,
+            needs CreateCollection;
+        DropCollectionFunction drop_collection_function(DropCollectionFunctionRequest) -> Status
+            = ddl::function::drop,
+            is Definition(Site::Primary, Ddl::Collection), about collection_or_id,
+            needs CreateCollection;
+
+        // Aliases
+        CreateAlias create_alias(CreateAliasRequest) -> Status = ddl::alias::create,
+            is Definition(Site::Primary, Ddl::Exempt), about collection, needs CreateAlias,
+            records (alias = alias);
+        DropAlias drop_alias(DropAliasRequest) -> Status = ddl::alias::drop,
+            is Definition(Site::Primary, Ddl::Exempt), about dropped_alias, needs DropAlias;
+        AlterAlias alter_alias(AlterAliasRequest) -> Status = ddl::alias::alter,
+            is Definition(Site::Primary, Ddl::Exempt), about both_collections, needs CreateAlias;
+        DescribeAlias describe_alias(DescribeAliasRequest) -> DescribeAliasResponse
+            = ddl::alias::describe,
+            is Description, about described_alias, needs DescribeAlias;
+        ListAliases list_aliases(ListAliasesRequest) -> ListAliasesResponse = ddl::alias::list,
+            is Description, about collection_or_database, needs login;
+
+        // Partitions and namespaces
+        CreatePartition create_partition(CreatePartitionRequest) -> Status = ddl::partition::create,
+            is Definition(Site::Primary, Ddl::Partition), about collection, needs CreatePartition,
+            records (partition = partition_name);
+        DropPartition drop_partition(DropPartitionRequest) -> Status = ddl::partition::drop,
+            is Definition(Site::Primary, Ddl::Partition), about collection, needs DropPartition,
+            records (partition = partition_name);
+        HasPartition has_partition(HasPartitionRequest) -> BoolResponse = ddl::partition::has,
+            is Description, about collection, needs HasPartition;
+        GetPartitionStatistics get_partition_statistics(GetPartitionStatisticsRequest)
+            -> GetPartitionStatisticsResponse = info::statistics::partition,
+            is Description, about collection, needs GetStatistics;
+        ShowPartitions show_partitions(ShowPartitionsRequest) -> ShowPartitionsResponse
+            = ddl::partition::show,
+            is Description, about collection_or_id, needs ShowPartitions;
+        CreateNamespace create_namespace(CreateNamespaceRequest) -> CreateNamespaceResponse
+            = namespaces::calls::create,
+            is Definition(Site::Primary, Ddl::Partition), about collection, needs CreatePartition,
+            records (namespace = namespace_name);
+        DescribeNamespace describe_namespace(DescribeNamespaceRequest) -> DescribeNamespaceResponse
+            = namespaces::calls::describe,
+            is NamespaceRead, about collection, needs GetStatistics,
+            records (namespace = namespace_name);
+        ListNamespaces list_namespaces(ListNamespacesRequest) -> ListNamespacesResponse
+            = namespaces::calls::list,
+            is NamespaceRead, about collection, needs ShowPartitions;
+        DropNamespace drop_namespace(DropNamespaceRequest) -> DropNamespaceResponse
+            = namespaces::calls::drop,
+            is NamespaceDrop, about collection, needs DropPartition,
+            records (namespace = namespace_name);
+        HasNamespace has_namespace(HasNamespaceRequest) -> HasNamespaceResponse
+            = namespaces::calls::has,
+            is NamespaceRead, about collection, needs HasPartition,
+            records (namespace = namespace_name);
+        GetNamespaceStats get_namespace_stats(GetNamespaceStatsRequest) -> GetNamespaceStatsResponse
+            = namespaces::calls::stats,
+            is NamespaceRead, about collection, needs GetStatistics,
+            records (namespace = namespace_name);
+
+        // Indexes
+        CreateIndex create_index(CreateIndexRequest) -> Status = ddl::index::create,
+            is Definition(Site::Primary, Ddl::Index), about collection, needs CreateIndex,
+            records (field = field_name);
+        AlterIndex alter_index(AlterIndexRequest) -> Status = ddl::index::alter,
+            is Definition(Site::Primary, Ddl::Index), about collection, needs CreateIndex;
+        DescribeIndex describe_index(DescribeIndexRequest) -> DescribeIndexResponse
+            = ddl::index::describe,
+            is Description, about collection, needs IndexDetail;
+        GetIndexStatistics get_index_statistics(GetIndexStatisticsRequest)
+            -> GetIndexStatisticsResponse = ddl::index::statistics,
+            is Description, about collection, needs IndexDetail;
+        GetIndexState get_index_state(GetIndexStateRequest) -> GetIndexStateResponse
+            = ddl::index::state,
+            is Description, about collection, needs IndexDetail;
+        GetIndexBuildProgress get_index_build_progress(GetIndexBuildProgressRequest)
+            -> GetIndexBuildProgressResponse = ddl::index::build_progress,
+            is Description, about collection, needs IndexDetail;
+        DropIndex drop_index(DropIndexRequest) -> Status = ddl::index::drop,
+            is Definition(Site::Primary, Ddl::Index), about collection, needs DropIndex,
+            records (index = index_name);
+
+        // Load and release
+        LoadCollection load_collection(LoadCollectionRequest) -> Status = ddl::load::collection,
+            is Definition(Site::Primary, Ddl::Collection), about collection, needs Load;
+        Prewarm prewarm(PrewarmRequest) -> PrewarmResponse = ddl::prewarm::start,
+            is Definition(Site::Any, Ddl::Exempt), about collection, needs Load;
+        DescribePrewarmTask describe_prewarm_task(DescribePrewarmTaskRequest)
+            -> DescribePrewarmTaskResponse = ddl::prewarm::describe,
+            is Description, about nothing, needs login;
+        ReleaseCollection release_collection(ReleaseCollectionRequest) -> Status
+            = ddl::load::release_collection,
+            is Definition(Site::Primary, Ddl::Removal), about collection, needs Release;
+        LoadPartitions load_partitions(LoadPartitionsRequest) -> Status = ddl::load::partitions,
+            is Definition(Site::Primary, Ddl::Partition), about collection, needs Load;
+        ReleasePartitions release_partitions(ReleasePartitionsRequest) -> Status
+            = ddl::load::release_partitions,
+            is Definition(Site::Primary, Ddl::Partition), about collection, needs Release;
+        GetLoadingProgress get_loading_progress(GetLoadingProgressRequest)
+            -> GetLoadingProgressResponse = ddl::load::progress,
+            is Description, about collection, needs GetLoadState;
+        GetLoadState get_load_state(GetLoadStateRequest) -> GetLoadStateResponse = ddl::load::state,
+            is Description, about collection, needs GetLoadState;
+
+        // Flush, segments and compaction
+        Flush flush(FlushRequest) -> FlushResponse = info::flush::flush,
+            is Definition(Site::PrimaryWithJobs, Ddl::Flush), about flushed, needs Flush;
+        FlushAll flush_all(FlushAllRequest) -> FlushAllResponse = info::flush::flush_all,
+            is Definition(Site::PrimaryWithJobs, Ddl::Exempt), about database, needs FlushAll;
+        GetFlushState get_flush_state(GetFlushStateRequest) -> GetFlushStateResponse
+            = info::flush::state,
+            is Progress, about collection_or_database, needs GetFlushState;
+        GetFlushAllState get_flush_all_state(GetFlushAllStateRequest) -> GetFlushAllStateResponse
+            = info::flush::all_state,
+            is Progress, about database, needs FlushAll;
+        GetPersistentSegmentInfo get_persistent_segment_info(GetPersistentSegmentInfoRequest)
+            -> GetPersistentSegmentInfoResponse = info::segments::persistent,
+            is Description, about collection, needs DescribeCollection;
+        GetQuerySegmentInfo get_query_segment_info(GetQuerySegmentInfoRequest)
+            -> GetQuerySegmentInfoResponse = info::segments::loaded,
+            is Description, about collection, needs DescribeCollection;
+        GetCompactionState get_compaction_state(GetCompactionStateRequest)
+            -> GetCompactionStateResponse = info::compaction::state,
+            is Progress, about nothing, needs login;
+        ManualCompaction manual_compaction(ManualCompactionRequest) -> ManualCompactionResponse
+            = info::compaction::compact,
+            is Definition(Site::PrimaryWithJobs, Ddl::Compaction), about collection_or_id,
+            needs Compaction;
+        GetCompactionStateWithPlans get_compaction_state_with_plans(GetCompactionPlansRequest)
+            -> GetCompactionPlansResponse = info::compaction::state_with_plans,
+            is Progress, about collection_or_id, needs login;
+
+        // Imports
+        Import import(ImportRequest) -> ImportResponse = imports::calls::start,
+            is Definition(Site::PrimaryWithJobs, Ddl::Exempt), about collection, needs Import;
+        GetImportState get_import_state(GetImportStateRequest) -> GetImportStateResponse
+            = imports::calls::state,
+            is Progress, about nothing, needs login;
+        ListImportTasks list_import_tasks(ListImportTasksRequest) -> ListImportTasksResponse
+            = imports::calls::list,
+            is Progress, about collection_or_database, needs ListImport;
+
+        // Analyzers
+        RunAnalyzer run_analyzer(RunAnalyzerRequest) -> RunAnalyzerResponse = info::analyzer::run,
+            is Description, about nothing, needs login;
+        AddFileResource add_file_resource(AddFileResourceRequest) -> Status = file_resource::add,
+            is Definition(Site::Primary, Ddl::Exempt), about cluster, needs AddFileResource,
+            records (resource = name);
+        RemoveFileResource remove_file_resource(RemoveFileResourceRequest) -> Status
+            = file_resource::remove,
+            is Definition(Site::Primary, Ddl::Exempt), about cluster, needs RemoveFileResource,
+            records (resource = name);
+        ListFileResources list_file_resources(ListFileResourcesRequest) -> ListFileResourcesResponse
+            = file_resource::list,
+            is Description, about cluster, needs ListFileResources;
+        ComputePhraseMatchSlop compute_phrase_match_slop(ComputePhraseMatchSlopRequest)
+            -> ComputePhraseMatchSlopResponse = info::analyzer::phrase_slop,
+            is Probe, about nothing, needs login;
+
+        // Replicas and resource groups
+        GetReplicas get_replicas(GetReplicasRequest) -> GetReplicasResponse = ddl::load::replicas,
+            is Description, about collection_or_id, needs DescribeCollection;
+        LoadBalance load_balance(LoadBalanceRequest) -> Status = ddl::load::balance,
+            is Definition(Site::Any, Ddl::Exempt), about collection, needs LoadBalance;
+        CreateResourceGroup create_resource_group(CreateResourceGroupRequest) -> Status
+            = groups::create,
+            is Definition(Site::Any, Ddl::Exempt), about resource_group, needs CreateResourceGroup;
+        DropResourceGroup drop_resource_group(DropResourceGroupRequest) -> Status = groups::drop,
+            is Definition(Site::Any, Ddl::Exempt), about resource_group, needs DropResourceGroup;
+        UpdateResourceGroups update_resource_groups(UpdateResourceGroupsRequest) -> Status
+            = groups::update,
+            is Definition(Site::Any, Ddl::Exempt), about cluster, needs UpdateResourceGroups;
+        TransferNode transfer_node(TransferNodeRequest) -> Status = groups::transfer_node,
+            is Definition(Site::Any, Ddl::Exempt), about cluster, needs TransferNode;
+        TransferReplica transfer_replica(TransferReplicaRequest) -> Status
+            = groups::transfer_replica,
+            is Definition(Site::Any, Ddl::Exempt), about cluster, needs TransferReplica;
+        ListResourceGroups list_resource_groups(ListResourceGroupsRequest)
+            -> ListResourceGroupsResponse = groups::list,
+            is Description, about cluster, needs ListResourceGroups;
+        DescribeResourceGroup describe_resource_group(DescribeResourceGroupRequest)
+            -> DescribeResourceGroupResponse = groups::describe,
+            is Description, about resource_group, needs DescribeResourceGroup;
+
+        // Snapshots
+        CreateSnapshot create_snapshot(CreateSnapshotRequest) -> Status = snapshots::create,
+            is Definition(Site::PrimaryWithJobs, Ddl::Exempt), about collection,
+            needs CreateSnapshot, records (snapshot = name);
+        DropSnapshot drop_snapshot(DropSnapshotRequest) -> Status = snapshots::drop,
+            is Definition(Site::Primary, Ddl::Exempt), about collection, needs DropSnapshot,
+            records (snapshot = name);
+        ListSnapshots list_snapshots(ListSnapshotsRequest) -> ListSnapshotsResponse
+            = snapshots::list,
+            is Progress, about collection_or_database, needs ListSnapshots;
+        DescribeSnapshot describe_snapshot(DescribeSnapshotRequest) -> DescribeSnapshotResponse
+            = snapshots::describe,
+            is Progress, about collection, needs DescribeSnapshot;
+        RestoreSnapshot restore_snapshot(RestoreSnapshotRequest) -> RestoreSnapshotResponse
+            = snapshots::restore,
+            is Definition(Site::PrimaryWithJobs, Ddl::Collection), about source_and_target,
+            needs RestoreSnapshot, records restored_snapshot;
+        GetRestoreSnapshotState get_restore_snapshot_state(GetRestoreSnapshotStateRequest)
+            -> GetRestoreSnapshotStateResponse = snapshots::restore_state,
+            is RestoreProgress, about nothing, needs login;
+        ListRestoreSnapshotJobs list_restore_snapshot_jobs(ListRestoreSnapshotJobsRequest)
+            -> ListRestoreSnapshotJobsResponse = snapshots::list_restores,
+            is Progress, about collection_or_database, needs RestoreSnapshot;
+        PinSnapshotData pin_snapshot_data(PinSnapshotDataRequest) -> PinSnapshotDataResponse
+            = snapshots::pin,
+            is Definition(Site::Primary, Ddl::Exempt), about cluster, needs PinSnapshotData;
+        UnpinSnapshotData unpin_snapshot_data(UnpinSnapshotDataRequest) -> Status
+            = snapshots::unpin,
+            is Definition(Site::Primary, Ddl::Exempt), about cluster, needs UnpinSnapshotData;
+
+        // Users, roles and privileges
+        CreateCredential create_credential(CreateCredentialRequest) -> Status = rbac::users::create,
+            is Access(Site::Primary), about created_user, needs CreateOwnership;
+        UpdateCredential update_credential(UpdateCredentialRequest) -> Status = rbac::users::update,
+            is Access(Site::Primary), about user, needs UpdateUser, records credential;
+        DeleteCredential delete_credential(DeleteCredentialRequest) -> Status = rbac::users::drop,
+            is Access(Site::Primary), about dropped_user, needs DropOwnership;
+        ListCredUsers list_cred_users(ListCredUsersRequest) -> ListCredUsersResponse
+            = rbac::users::list,
+            is Access(Site::Any), about cluster, needs SelectOwnership;
+        CreateRole create_role(CreateRoleRequest) -> Status = rbac::roles::create,
+            is Access(Site::Primary), about created_role, needs CreateOwnership;
+        AlterRole alter_role(AlterRoleRequest) -> Status = rbac::roles::alter,
+            is Access(Site::Primary), about named_role, needs CreateOwnership;
+        DropRole drop_role(DropRoleRequest) -> Status = rbac::roles::drop,
+            is Access(Site::Primary), about dropped_role, needs DropOwnership;
+        OperateUserRole operate_user_role(OperateUserRoleRequest) -> Status = rbac::roles::operate,
+            is Access(Site::Primary), about user_and_role, needs ManageOwnership,
+            records membership;
+        SelectRole select_role(SelectRoleRequest) -> SelectRoleResponse = rbac::roles::select,
+            is Access(Site::Any), about selected_role, needs SelectOwnership;
+        SelectUser select_user(SelectUserRequest) -> SelectUserResponse = rbac::users::select,
+            is Access(Site::Any), about selected_user, needs SelectUser;
+        OperatePrivilege operate_privilege(OperatePrivilegeRequest) -> Status
+            = rbac::grants::operate,
+            is Access(Site::Primary), about granted_role, needs ManageOwnership, records grant;
+        OperatePrivilegeV2 operate_privilege_v2(OperatePrivilegeV2Request) -> Status
+            = rbac::grants::operate_v2,
+            is Access(Site::Primary), about granted_role_v2, needs ManageOwnership,
+            records grant_v2;
+        SelectGrant select_grant(SelectGrantRequest) -> SelectGrantResponse = rbac::grants::select,
+            is Access(Site::Any), about role_of_grants, needs SelectOwnership;
+        BackupRBAC backup_rbac(BackupRbacMetaRequest) -> BackupRbacMetaResponse
+            = rbac::backup::back_up,
+            is Access(Site::Any), about cluster, needs BackupRBAC;
+        RestoreRBAC restore_rbac(RestoreRbacMetaRequest) -> Status = rbac::backup::restore,
+            is Access(Site::Primary), about cluster, needs RestoreRBAC, records restored_access;
+        CreatePrivilegeGroup create_privilege_group(CreatePrivilegeGroupRequest) -> Status
+            = rbac::groups::create,
+            is Access(Site::Primary), about privilege_group, needs CreatePrivilegeGroup;
+        DropPrivilegeGroup drop_privilege_group(DropPrivilegeGroupRequest) -> Status
+            = rbac::groups::drop,
+            is Access(Site::Primary), about privilege_group, needs DropPrivilegeGroup;
+        ListPrivilegeGroups list_privilege_groups(ListPrivilegeGroupsRequest)
+            -> ListPrivilegeGroupsResponse = rbac::groups::list,
+            is Access(Site::Any), about cluster, needs ListPrivilegeGroups;
+        OperatePrivilegeGroup operate_privilege_group(OperatePrivilegeGroupRequest) -> Status
+            = rbac::groups::operate,
+            is Access(Site::Primary), about privilege_group, needs OperatePrivilegeGroup,
+            records group;
+
+        // Sites
+        UpdateReplicateConfiguration update_replicate_configuration(UpdateReplicateConfigurationRequest)
+            -> Status = replication::update,
+            is Definition(Site::Any, Ddl::Exempt), about cluster,
+            needs UpdateReplicateConfiguration;
+        GetReplicateConfiguration get_replicate_configuration(GetReplicateConfigurationRequest)
+            -> GetReplicateConfigurationResponse = replication::configuration,
+            is Probe, about cluster, needs GetReplicateConfiguration;
+        GetReplicateInfo get_replicate_info(GetReplicateInfoRequest) -> GetReplicateInfoResponse
+            = replication::info,
+            is Probe, about cluster, needs GetReplicateConfiguration;
     }
     unbuilt {
-        RegisterLink register_link(milvus::RegisterLinkRequest) -> milvus::RegisterLinkResponse;
-        CalcDistance calc_distance(milvus::CalcDistanceRequest) -> milvus::CalcDistanceResults;
-        ListIndexedSegment list_indexed_segment(feder::ListIndexedSegmentRequest) -> feder::ListIndexedSegmentResponse;
-        DescribeSegmentIndexData describe_segment_index_data(feder::DescribeSegmentIndexDataRequest)
-            -> feder::DescribeSegmentIndexDataResponse;
-        AddUserTags add_user_tags(milvus::AddUserTagsRequest) -> common::Status;
-        DeleteUserTags delete_user_tags(milvus::DeleteUserTagsRequest) -> common::Status;
-        GetUserTags get_user_tags(milvus::GetUserTagsRequest) -> milvus::GetUserTagsResponse;
-        ListUsersWithTag list_users_with_tag(milvus::ListUsersWithTagRequest) -> milvus::ListUsersWithTagResponse;
-        CreateRowPolicy create_row_policy(milvus::CreateRowPolicyRequest) -> common::Status;
-        DropRowPolicy drop_row_policy(milvus::DropRowPolicyRequest) -> common::Status;
-        ListRowPolicies list_row_policies(milvus::ListRowPoliciesRequest) -> milvus::ListRowPoliciesResponse;
-        UpdateRowPolicy update_row_policy(milvus::UpdateRowPolicyRequest) -> common::Status;
-        SetRLSPrincipalTags set_rls_principal_tags(milvus::SetRlsPrincipalTagsRequest) -> common::Status;
-        GetRLSPrincipalTags get_rls_principal_tags(milvus::GetRlsPrincipalTagsRequest) -> milvus::GetRlsPrincipalTagsResponse;
-        ListRLSPrincipals list_rls_principals(milvus::ListRlsPrincipalsRequest) -> milvus::ListRlsPrincipalsResponse;
-        DeleteRLSPrincipalTags delete_rls_principal_tags(milvus::DeleteRlsPrincipalTagsRequest) -> common::Status;
-        RestoreExternalSnapshot restore_external_snapshot(milvus::RestoreExternalSnapshotRequest)
-            -> milvus::RestoreExternalSnapshotResponse;
-        ExportSnapshot export_snapshot(milvus::ExportSnapshotRequest) -> milvus::ExportSnapshotResponse;
-        GetExportSnapshotState get_export_snapshot_state(milvus::GetExportSnapshotStateRequest)
-            -> milvus::GetExportSnapshotStateResponse;
-        BatchUpdateManifest batch_update_manifest(milvus::BatchUpdateManifestRequest) -> common::Status;
-        RefreshExternalCollection refresh_external_collection(milvus::RefreshExternalCollectionRequest)
-            -> milvus::RefreshExternalCollectionResponse;
-        GetRefreshExternalCollectionProgress get_refresh_external_collection_progress(milvus::GetRefreshExternalCollectionProgressRequest)
-            -> milvus::GetRefreshExternalCollectionProgressResponse;
-        ListRefreshExternalCollectionJobs list_refresh_external_collection_jobs(milvus::ListRefreshExternalCollectionJobsRequest)
-            -> milvus::ListRefreshExternalCollectionJobsResponse;
-        ReplicateMessage replicate_message(milvus::ReplicateMessageRequest) -> milvus::ReplicateMessageResponse;
+        RegisterLink register_link(RegisterLinkRequest) -> RegisterLinkResponse;
+        CalcDistance calc_distance(CalcDistanceRequest) -> CalcDistanceResults;
+        ListIndexedSegment list_indexed_segment(ListIndexedSegmentRequest)
+            -> ListIndexedSegmentResponse;
+        DescribeSegmentIndexData describe_segment_index_data(DescribeSegmentIndexDataRequest)
+            -> DescribeSegmentIndexDataResponse;
+        AddUserTags add_user_tags(AddUserTagsRequest) -> Status;
+        DeleteUserTags delete_user_tags(DeleteUserTagsRequest) -> Status;
+        GetUserTags get_user_tags(GetUserTagsRequest) -> GetUserTagsResponse;
+        ListUsersWithTag list_users_with_tag(ListUsersWithTagRequest) -> ListUsersWithTagResponse;
+        CreateRowPolicy create_row_policy(CreateRowPolicyRequest) -> Status;
+        DropRowPolicy drop_row_policy(DropRowPolicyRequest) -> Status;
+        ListRowPolicies list_row_policies(ListRowPoliciesRequest) -> ListRowPoliciesResponse;
+        UpdateRowPolicy update_row_policy(UpdateRowPolicyRequest) -> Status;
+        SetRLSPrincipalTags set_rls_principal_tags(SetRlsPrincipalTagsRequest) -> Status;
+        GetRLSPrincipalTags get_rls_principal_tags(GetRlsPrincipalTagsRequest)
+            -> GetRlsPrincipalTagsResponse;
+        ListRLSPrincipals list_rls_principals(ListRlsPrincipalsRequest)
+            -> ListRlsPrincipalsResponse;
+        DeleteRLSPrincipalTags delete_rls_principal_tags(DeleteRlsPrincipalTagsRequest) -> Status;
+        RestoreExternalSnapshot restore_external_snapshot(RestoreExternalSnapshotRequest)
+            -> RestoreExternalSnapshotResponse;
+        ExportSnapshot export_snapshot(ExportSnapshotRequest) -> ExportSnapshotResponse;
+        GetExportSnapshotState get_export_snapshot_state(GetExportSnapshotStateRequest)
+            -> GetExportSnapshotStateResponse;
+        BatchUpdateManifest batch_update_manifest(BatchUpdateManifestRequest) -> Status;
+        RefreshExternalCollection refresh_external_collection(RefreshExternalCollectionRequest)
+            -> RefreshExternalCollectionResponse;
+        GetRefreshExternalCollectionProgress get_refresh_external_collection_progress(GetRefreshExternalCollectionProgressRequest)
+            -> GetRefreshExternalCollectionProgressResponse;
+        ListRefreshExternalCollectionJobs list_refresh_external_collection_jobs(ListRefreshExternalCollectionJobsRequest)
+            -> ListRefreshExternalCollectionJobsResponse;
+        ReplicateMessage replicate_message(ReplicateMessageRequest) -> ReplicateMessageResponse;
+    }
+    unbuilt_streams {
+        // A stream of one message is sent like a single answer.
+        DumpMessages -> DumpMessagesResponse, is Unbuilt;
+        CreateReplicateStream -> ReplicateResponse, is UnbuiltStream;
     }
 }
 
 #[cfg(test)]
-mod access_tests;
+pub(crate) mod access_tests;
 #[cfg(test)]
 mod compatibility;
 #[cfg(test)]

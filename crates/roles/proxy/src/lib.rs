@@ -8,13 +8,13 @@
 //! |-------------|--------------------------------------------------------------------------------|
 //! | [`options`] | settings                                                                       |
 //! | [`service`] | the proxy and its components                                                   |
-//! | [`metered`] | accounts for the memory of requests and answers                                |
+//! | [`grpc`]    | the table of public calls                                                      |
+//! | [`call`]    | what a row of that table says about its call                                   |
+//! | [`server`]  | the public service, as the HTTP server calls it                                |
+//! | [`driver`]  | takes every call from its request to its response                              |
+//! | [`metered`] | reads requests as far as there is memory for them                              |
 //! | [`refusal`] | failures of requests that never reach their call                               |
 //! | [`reply`]   | answers as bytes, with the memory that they take until they are sent           |
-//! | [`grpc`]    | the public service, call by call                                               |
-//! | [`route`]   | from the bytes of a request to its call, and back                              |
-//! | [`call`]    | what happens around the handler of every call                                  |
-//! | `moved_names` | starts a call over if its name has gone to another collection               |
 //! | [`catch_up`] | lets lists and descriptions see what other proxies have acknowledged          |
 //! | [`forward`] | sends calls on to the primary, and holds them during a switchover              |
 //! | [`replication`] | the sites, as Milvus's clients ask for them                                |
@@ -47,6 +47,7 @@ mod call;
 mod catch_up;
 mod collection_metrics;
 mod ddl;
+mod driver;
 #[cfg(test)]
 mod fakes;
 mod forward;
@@ -60,7 +61,6 @@ mod metrics;
 mod model_change;
 mod model_problems;
 mod model_waits;
-mod moved_names;
 mod namespaces;
 mod options;
 mod past;
@@ -69,7 +69,7 @@ mod refusal;
 mod replication;
 mod reply;
 mod resolve;
-mod route;
+mod server;
 mod service;
 mod session;
 mod slow;
@@ -78,14 +78,14 @@ mod space;
 mod timestamps;
 mod write;
 
+pub use self::metrics::create_failure_counters;
 pub use activity::Activity;
 pub use forward::Sites;
-pub use grpc::{BUILT, UNBUILT};
 pub use imports::ListWorkers;
-pub use metered::PublicServer;
 pub use model_change::is_backfill;
 pub use options::Options;
 pub use read::recall::{ListProxies, SampleStore};
+pub use server::PublicServer;
 pub use service::{Components, Proxy};
 pub use session::SERVER_VERSION;
 pub use slow::SlowRequest;

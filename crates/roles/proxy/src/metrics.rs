@@ -1,99 +1,106 @@
 //! Metrics of the proxy.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+use std::{sync::OnceLock, time::Duration};
 
 use holdfast_admission::audit::ABANDONED;
-use holdfast_runtime::Clock;
-use holdfast_types::Failure;
+use holdfast_types::Code;
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
-use parking_lot::RwLock;
 
-use crate::activity::Counts;
+use crate::{activity::Counts, call::Call, grpc::CALLS};
 
-/// Outcome of a call that the primary has answered. That site counts how it ended.
-pub(crate) const FORWARDED: &str = "forwarded";
+/// How an admitted call has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    Succeeded,
+    /// The primary has answered the call. That site counts how it ended.
+    Forwarded,
+    Failed(Code),
+    /// The client has disconnected, or its deadline has passed.
+    Abandoned,
+}
+
+impl Outcome {
+    /// The name in metrics and in the audit log.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Succeeded => "ok",
+            Self::Forwarded => "forwarded",
+            Self::Failed(code) => code.name(),
+            Self::Abandoned => ABANDONED,
+        }
+    }
+
+    pub(crate) fn is_error(self) -> bool {
+        matches!(self, Self::Failed(_) | Self::Abandoned)
+    }
+}
 
 /// The series of each call. Finding them by their labels costs far more than recording a value.
-#[derive(Default)]
 pub(crate) struct Calls {
-    series: RwLock<BTreeMap<&'static str, Arc<Series>>>,
-    pub(crate) activity: Arc<Counts>,
+    /// In the order of [`CALLS`]. A call has series once it has been made.
+    series: Box<[OnceLock<Series>]>,
+    pub(crate) activity: Counts,
 }
 
 struct Series {
     in_flight: Gauge,
     seconds: Histogram,
     succeeded: OnceLock<Counter>,
-    activity: Arc<Counts>,
+}
+
+impl Default for Calls {
+    fn default() -> Self {
+        Self {
+            series: CALLS.iter().map(|_| OnceLock::new()).collect(),
+            activity: Counts::default(),
+        }
+    }
 }
 
 impl Calls {
-    pub(crate) fn start(&self, rpc: &'static str, clock: &dyn Clock) -> Call {
-        let known = self.series.read().get(rpc).cloned();
-        let series = known.unwrap_or_else(|| {
-            let series = Arc::new(Series {
-                in_flight: gauge!("holdfast_proxy_requests_in_flight", "rpc" => rpc),
-                seconds: histogram!("holdfast_proxy_request_seconds", "rpc" => rpc),
-                succeeded: OnceLock::new(),
-                activity: Arc::clone(&self.activity),
-            });
-            self.series.write().insert(rpc, Arc::clone(&series));
-            series
-        });
-        series.in_flight.increment(1.0);
-        Call {
-            rpc,
-            series,
-            started: clock.monotonic(),
-            outcome: ABANDONED,
-        }
+    pub(crate) fn begin(&self, call: &Call) {
+        self.series(call).in_flight.increment(1.0);
     }
-}
 
-/// A call in progress. If it is dropped before it is done, it counts as abandoned: its client
-/// disconnected.
-pub(crate) struct Call {
-    rpc: &'static str,
-    series: Arc<Series>,
-    started: Duration,
-    outcome: &'static str,
-}
-
-impl Call {
-    /// Counts the call by its outcome and records how long it took.
-    pub(crate) fn done(
-        mut self,
-        clock: &dyn Clock,
-        outcome: &'static str,
-        failure: Option<&Failure>,
-    ) {
-        self.outcome = outcome;
-        let took = clock.monotonic().saturating_sub(self.started);
-        self.series.seconds.record(took.as_secs_f64());
-        self.series.activity.add(self.rpc, took);
-        if let Some(failure) = failure {
-            tracing::debug!(rpc = self.rpc, code = failure.code.name(), %failure, "a call failed");
+    /// Counts a call by its outcome, and records how long it took unless it was abandoned.
+    pub(crate) fn end(&self, call: &Call, outcome: Outcome, took: Duration) {
+        let series = self.series(call);
+        series.in_flight.decrement(1.0);
+        let total = || requests_total(call, outcome);
+        if outcome == Outcome::Succeeded {
+            series.succeeded.get_or_init(total).increment(1);
+        } else {
+            total().increment(1);
         }
-    }
-}
-
-impl Drop for Call {
-    fn drop(&mut self) {
-        self.series.in_flight.decrement(1.0);
-        let rpc = self.rpc;
-        let outcome = self.outcome;
-        let find = || counter!("holdfast_proxy_requests_total", "rpc" => rpc, "outcome" => outcome);
-        match outcome {
-            "ok" => self.series.succeeded.get_or_init(find).increment(1),
-            FORWARDED => find().increment(1),
-            _ => {
-                find().increment(1);
-                self.series.activity.add_failure();
+        if outcome.is_error() {
+            self.activity.add_failure();
+        }
+        if outcome != Outcome::Abandoned {
+            series.seconds.record(took.as_secs_f64());
+            if let Some(counted) = call.kind.counted() {
+                self.activity.add(counted, took);
             }
+        }
+    }
+
+    fn series(&self, call: &Call) -> &Series {
+        self.series[call.position].get_or_init(|| Series {
+            in_flight: gauge!("holdfast_proxy_requests_in_flight", "rpc" => call.name),
+            seconds: histogram!("holdfast_proxy_request_seconds", "rpc" => call.name),
+            succeeded: OnceLock::new(),
+        })
+    }
+}
+
+fn requests_total(call: &Call, outcome: Outcome) -> Counter {
+    counter!("holdfast_proxy_requests_total", "rpc" => call.name, "outcome" => outcome.name())
+}
+
+/// Creates the counters of searches, queries and writes that fail with these codes, with value 0.
+pub fn create_failure_counters(codes: &[Code]) {
+    for call in CALLS.iter().filter(|call| call.kind.counted().is_some()) {
+        for code in codes {
+            requests_total(call, Outcome::Failed(*code)).increment(0);
         }
     }
 }

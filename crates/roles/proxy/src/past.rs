@@ -81,30 +81,27 @@ async fn open(proxy: &Proxy, request: &OpenMomentRequest) -> Result<Arc<Collecti
     meta.ok_or_else(|| closed(&request.name.collection, Timestamp(request.at)))
 }
 
-/// Runs a read on what [`collection`] finds for the database, name and `travel_timestamp` of a request.
-///
-/// A live collection that serves a past moment may lose rows or fields of that moment during the
-/// read. A hidden branch, which never changes, then answers instead.
-pub(crate) async fn read<Q: Clone, A, F: Future<Output = Result<A, Failure>>>(
+/// After a read of the name `dated`, for which [`collection`] has found `meta` and `at`: the hidden
+/// branch on which the read must be repeated, because a live collection has lost rows or fields of that
+/// moment meanwhile. `None` if the read's answer or `failure` stands.
+pub(crate) async fn replacement(
     proxy: &Proxy,
     caller: &Caller,
-    request: Q,
-    names: fn(&Q) -> (&str, &str, u64),
-    run: impl Fn(Q, Arc<CollectionMeta>, u64) -> F,
-) -> Result<A, Failure> {
-    let (database, dated, travel_timestamp) = names(&request);
-    let (meta, at) = collection(proxy, caller, database, dated, travel_timestamp).await?;
-    let (name, time) = split(dated);
-    if time.is_none() || meta.moment.is_some() {
-        return run(request, meta, at).await;
+    database: &str,
+    dated: &str,
+    meta: &CollectionMeta,
+    at: u64,
+    failure: Option<&Failure>,
+) -> Result<Option<Arc<CollectionMeta>>, Failure> {
+    if meta.moment.is_some() {
+        return Ok(None);
     }
-    let reading = Box::pin(run(request.clone(), Arc::clone(&meta), at));
-    let answer = reading.await;
+    let (name, _) = split(dated);
     // The coordinator is asked, because the nodes may know of a change before this process does.
     let (mut source, _) = collection(proxy, caller, database, dated, 0).await?;
     if source.id == meta.id {
         // Shards are truncated before the catalog says so, if it ever does.
-        let is_refused = answer.as_ref().is_err_and(|failure| {
+        let is_refused = failure.is_some_and(|failure| {
             matches!(
                 failure.code,
                 Code::SnapshotTooOld | Code::CollectionNotLoaded
@@ -114,7 +111,7 @@ pub(crate) async fn read<Q: Clone, A, F: Future<Output = Result<A, Failure>>>(
         // A change that is dated before the moment may have arrived during the read.
         let is_current = source.redefined == meta.redefined;
         if !is_refused && is_current && meta.load.as_ref().is_some_and(is_whole) {
-            return answer;
+            return Ok(None);
         }
         // Without an id, the answer is always a branch.
         let branch = OpenMomentRequest {
@@ -124,16 +121,15 @@ pub(crate) async fn read<Q: Clone, A, F: Future<Output = Result<A, Failure>>>(
         };
         source = open(proxy, &branch).await?;
     }
-    drop(answer);
     // The call was admitted for this collection only.
     if source.public_id() != meta.id {
         return Err(closed(name, Timestamp(at)));
     }
-    Box::pin(run(request, source, at)).await
+    Ok(Some(source))
 }
 
 /// Checks that a caller who may read a collection may read it as it was at `at`.
-async fn check_privileges(
+pub(crate) async fn check_privileges(
     proxy: &Proxy,
     caller: &Caller,
     meta: &CollectionMeta,

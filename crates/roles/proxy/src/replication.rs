@@ -154,7 +154,8 @@ fn source<'t>(
 /// answer is empty.
 pub(crate) async fn info(
     proxy: &Proxy,
-    request: &milvus::GetReplicateInfoRequest,
+    _caller: &Caller,
+    request: milvus::GetReplicateInfoRequest,
 ) -> Result<milvus::GetReplicateInfoResponse, Failure> {
     let Some(topology) = proxy.snapshot().topology().cloned() else {
         return Ok(milvus::GetReplicateInfoResponse::default());

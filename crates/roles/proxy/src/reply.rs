@@ -18,11 +18,7 @@ use holdfast_types::Failure;
 use http::{HeaderMap, HeaderValue, header::CONTENT_TYPE};
 use http_body::Frame;
 use prost::Message;
-use tonic::{
-    Status,
-    body::Body,
-    metadata::{GRPC_CONTENT_TYPE, MetadataMap},
-};
+use tonic::{Status, body::Body, metadata::GRPC_CONTENT_TYPE};
 
 /// The flag and the length that gRPC puts before a message.
 const HEAD_BYTES: usize = 5;
@@ -115,15 +111,19 @@ impl Pieces {
         Self([framed(message, bytes as u32, bytes).into()].into())
     }
 
+    /// The size of the message after its gRPC frame header.
+    pub(crate) fn message_bytes(&self) -> usize {
+        self.0.iter().map(Bytes::len).sum::<usize>() - HEAD_BYTES
+    }
+
     /// The response with these bytes, and the status OK after them.
-    pub(crate) fn into_response(self, metadata: MetadataMap) -> http::Response<Body> {
+    pub(crate) fn into_response(self) -> http::Response<Body> {
         let is_small = self.0.iter().map(Bytes::len).sum::<usize>() <= BUFFERED_BYTES_MAX;
         let mut response = http::Response::new(Body::new(ReplyBody {
             pieces: self.0,
             is_small,
             has_ended: false,
         }));
-        *response.headers_mut() = metadata.into_headers();
         response
             .headers_mut()
             .insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
@@ -147,7 +147,7 @@ pub(crate) fn encode(
     budget: &Arc<MemoryBudget>,
     bytes_max: usize,
     reply: AnyReply,
-) -> Result<tonic::Response<Pieces>, Failure> {
+) -> Result<Pieces, Failure> {
     let Reply {
         message, encoded, ..
     } = reply;
@@ -172,12 +172,7 @@ pub(crate) fn encode(
             bytes,
         })
     });
-    Ok(tonic::Response::new(Pieces(pieces.collect())))
-}
-
-/// The size of the message that [`encode`] has put into a response.
-pub(crate) fn message_bytes(response: &tonic::Response<Pieces>) -> usize {
-    response.get_ref().0.iter().map(Bytes::len).sum::<usize>() - HEAD_BYTES
+    Ok(Pieces(pieces.collect()))
 }
 
 /// The failure of an answer that has too many `bytes`.
@@ -255,7 +250,7 @@ mod tests {
         };
         let response = encode(&budget, 100, reply.erase()).unwrap();
         assert_eq!(budget.used(MemoryKind::Query), 5 + 3 + 4);
-        let answer = response.into_inner().into_response(MetadataMap::new());
+        let answer = response.into_response();
         let mut body = answer.into_body();
         let mut pieces = Vec::new();
         while let Some(frame) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {

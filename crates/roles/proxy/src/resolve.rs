@@ -22,16 +22,6 @@ pub(crate) fn collection(
     holdfast_admission::resolve::collection(&proxy.snapshot(), caller, database, name)
 }
 
-/// The id of what [`collection`] finds.
-pub(crate) fn id(
-    proxy: &Proxy,
-    caller: &Caller,
-    (database, name): (&str, &str),
-) -> Option<CollectionId> {
-    let found = collection(proxy, caller, database, name);
-    found.ok().map(|meta| meta.id)
-}
-
 /// The collection of this name or alias, or of this id when the request names none.
 pub(crate) fn collection_or_id(
     proxy: &Proxy,

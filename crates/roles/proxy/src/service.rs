@@ -27,7 +27,6 @@ use crate::{
     catch_up::GivenUp,
     collection_metrics::CollectionMetrics,
     forward::{Running, Sites},
-    metered::PublicServer,
     metrics::Calls,
     model_waits::ModelWaits,
     options::Options,
@@ -37,6 +36,7 @@ use crate::{
         read_ahead::ReadAhead,
         recall::{ListProxies, RecallMonitor, SampleStore},
     },
+    server::PublicServer,
     slow::SlowLog,
 };
 

@@ -48,49 +48,27 @@ impl Proxy {
     }
 }
 
-/// Times a request until it is dropped, so one whose client gave up is recorded too.
-pub(crate) struct Stopwatch<'a> {
-    proxy: &'a Proxy,
+/// Lists a request that has ended, if it took long.
+pub(crate) fn note(
+    proxy: &Proxy,
     call: &'static str,
-    caller: &'a Caller,
-    names: Names,
-    started: Duration,
-}
-
-impl<'a> Stopwatch<'a> {
-    pub(crate) fn start(
-        proxy: &'a Proxy,
-        call: &'static str,
-        caller: &'a Caller,
-        names: Names,
-    ) -> Self {
-        Self {
-            proxy,
-            call,
-            caller,
-            names,
-            started: proxy.clock.monotonic(),
-        }
+    caller: &Caller,
+    names: &Names,
+    took: Duration,
+) {
+    if took < *proxy.options.slow_request.get() {
+        return;
     }
-}
-
-impl Drop for Stopwatch<'_> {
-    fn drop(&mut self) {
-        let took = self.proxy.clock.monotonic().saturating_sub(self.started);
-        if took < *self.proxy.options.slow_request.get() {
-            return;
-        }
-        let cut = |name: &str| name.chars().take(NAME_CHARS_MAX).collect::<String>();
-        let request = SlowRequest {
-            call: self.call,
-            user: self.caller.principal().name().to_owned(),
-            database: cut(&self.names.database),
-            collection: cut(&self.names.collection),
-            ended_ms: self.proxy.clock.unix_ms(),
-            took_ms: u64::try_from(took.as_millis()).unwrap_or(u64::MAX),
-        };
-        let mut log = self.proxy.slow.lock();
-        log.truncate(KEPT_MAX - 1);
-        log.push_front(request);
-    }
+    let cut = |name: &str| name.chars().take(NAME_CHARS_MAX).collect::<String>();
+    let request = SlowRequest {
+        call,
+        user: caller.principal().name().to_owned(),
+        database: cut(&names.database),
+        collection: cut(&names.collection),
+        ended_ms: proxy.clock.unix_ms(),
+        took_ms: u64::try_from(took.as_millis()).unwrap_or(u64::MAX),
+    };
+    let mut log = proxy.slow.lock();
+    log.truncate(KEPT_MAX - 1);
+    log.push_front(request);
 }

@@ -7,31 +7,40 @@ use holdfast_types::{Code, Failure};
 use super::Limiter;
 use crate::{Caller, Target};
 
-/// The denials that apply to the DDL call of this name. Calls on databases, aliases and access are
-/// never denied, so a denial can always be lifted.
-pub fn denial_of(call: &str) -> &'static [Denial] {
-    match call {
-        "CreateCollection"
-        | "DropCollection"
-        | "LoadCollection"
-        | "ReleaseCollection"
-        | "AlterCollection"
-        | "AlterCollectionField"
-        | "AlterCollectionSchema"
-        | "AddCollectionField"
-        | "AddCollectionStructField"
-        | "AddCollectionFunction"
-        | "AlterCollectionFunction"
-        | "DropCollectionFunction"
-        | "RenameCollection"
-        | "RestoreSnapshot" => &[Denial::CollectionDdl],
-        "TruncateCollection" => &[Denial::CollectionDdl, Denial::Writing],
-        "CreatePartition" | "DropPartition" | "LoadPartitions" | "ReleasePartitions"
-        | "CreateNamespace" | "DropNamespace" => &[Denial::PartitionDdl],
-        "CreateIndex" | "AlterIndex" | "DropIndex" => &[Denial::Index],
-        "Flush" => &[Denial::Flush],
-        "ManualCompaction" => &[Denial::Compaction],
-        _ => &[],
+/// What a call changes, as far as a database can deny it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ddl {
+    /// Nothing that is ever denied. That includes databases, aliases and access, so a denial can always
+    /// be lifted.
+    Exempt,
+    /// A collection.
+    Collection,
+    /// Like `Collection`, for a drop or a release. These work in a locked database too, because one
+    /// whose key is gone for good must still be removable.
+    Removal,
+    /// A collection and its rows.
+    Truncation,
+    /// Partitions or namespaces.
+    Partition,
+    /// An index.
+    Index,
+    /// The call flushes.
+    Flush,
+    /// The call compacts.
+    Compaction,
+}
+
+impl Ddl {
+    fn denials(self) -> &'static [Denial] {
+        match self {
+            Self::Exempt => &[],
+            Self::Collection | Self::Removal => &[Denial::CollectionDdl],
+            Self::Truncation => &[Denial::CollectionDdl, Denial::Writing],
+            Self::Partition => &[Denial::PartitionDdl],
+            Self::Index => &[Denial::Index],
+            Self::Flush => &[Denial::Flush],
+            Self::Compaction => &[Denial::Compaction],
+        }
     }
 }
 
@@ -43,16 +52,19 @@ impl Limiter {
     pub fn admit_definition(
         &self,
         caller: &Caller,
-        call: &str,
+        ddl: Ddl,
         target: &Target<'_>,
     ) -> Result<(), Failure> {
+        if ddl == Ddl::Exempt {
+            return Ok(());
+        }
         let name = match target {
             Target::Database(database) | Target::Collection { database, .. } => {
                 caller.database(database)
             }
             Target::Each(targets) => {
                 let mut targets = targets.iter();
-                return targets.try_for_each(|one| self.admit_definition(caller, call, one));
+                return targets.try_for_each(|one| self.admit_definition(caller, ddl, one));
             }
             Target::Nothing
             | Target::Cluster
@@ -65,10 +77,9 @@ impl Limiter {
         let Ok(database) = snapshot.database(name) else {
             return Ok(());
         };
-        // A database whose key is gone for good must still be removable.
-        let needs_key = !matches!(call, "DropCollection" | "ReleaseCollection");
+        let needs_key = ddl != Ddl::Removal;
         let check = if needs_key { check } else { check_property };
-        denial_of(call)
+        ddl.denials()
             .iter()
             .try_for_each(|denial| check(self, database, *denial))
     }

@@ -1,31 +1,26 @@
 //! What is recorded by collection for a read or a write of rows. After the first call of its kind,
-//! that takes a few look-ups and atomic additions, and allocates nothing.
+//! that takes a look-up and a few atomic additions, and allocates nothing.
 
 use std::{
     sync::{Arc, OnceLock},
     time::Duration,
 };
 
-use holdfast_admission::audit::Names;
-use holdfast_runtime::Clock;
+use holdfast_types::CollectionId;
 use metrics::{Counter, Histogram, counter, histogram, with_local_recorder};
 
-use super::Slot;
-use crate::{Proxy, past};
+use super::{CollectionMetrics, Slot};
+use crate::{call::Call, grpc::CALLS, metrics::Outcome};
 
-/// The calls that are recorded.
-const RPCS: [&str; 6] = [
-    "Search",
-    "HybridSearch",
-    "Query",
-    "Insert",
-    "Upsert",
-    "Delete",
-];
+/// One collection's metric handles, in the order of [`CALLS`] up to the last call that is counted.
+pub(super) struct Calls(Box<[OnceLock<Handles>]>);
 
-/// One collection's metric handles for each call, in the order of [`RPCS`].
-#[derive(Default)]
-pub(super) struct Calls([OnceLock<Handles>; RPCS.len()]);
+impl Default for Calls {
+    fn default() -> Self {
+        let last = CALLS.iter().rposition(|call| call.kind.counted().is_some());
+        Self((0..=last.unwrap_or(0)).map(|_| OnceLock::new()).collect())
+    }
+}
 
 struct Handles {
     requests: Counter,
@@ -36,45 +31,46 @@ struct Handles {
     sent: Counter,
 }
 
-/// A call in progress. It counts as an error unless [`succeeded`](Self::succeeded) is called, which
-/// includes calls that the client abandons.
-pub(crate) struct Call<'p> {
-    clock: &'p dyn Clock,
+/// The metrics of one call on one collection.
+pub(crate) struct CollectionCall<'c> {
     slot: Arc<Slot>,
-    /// The call's index in [`RPCS`].
-    rpc: usize,
-    started: Duration,
-    has_succeeded: bool,
+    call: &'c Call,
 }
 
-impl<'p> Call<'p> {
-    /// Starts recording a call. `None` if it is not in [`RPCS`], or if the collection does not
-    /// exist, so that clients can't invent labels.
-    pub(crate) fn start(proxy: &'p Proxy, rpc: &str, names: &Names, bytes: usize) -> Option<Self> {
-        let rpc = RPCS.iter().position(|known| *known == rpc)?;
-        let snapshot = proxy.snapshot();
-        let collection = snapshot.resolve(&names.database, past::split(&names.collection).0);
-        let call = Self {
-            clock: &*proxy.clock,
-            slot: proxy.collection_metrics.slot(collection.ok()?.public_id()),
-            rpc,
-            started: proxy.clock.monotonic(),
-            has_succeeded: false,
-        };
-        call.handles().received.increment(bytes as u64);
-        Some(call)
+impl CollectionMetrics {
+    /// Counts the bytes of a request. `None` if the call has no metrics by collection.
+    pub(crate) fn begin<'c>(
+        &self,
+        call: &'c Call,
+        collection: CollectionId,
+        bytes: usize,
+    ) -> Option<CollectionCall<'c>> {
+        call.kind.counted()?;
+        let slot = self.slot(collection);
+        let counted = CollectionCall { slot, call };
+        counted.handles().received.increment(bytes as u64);
+        Some(counted)
+    }
+}
+
+impl CollectionCall<'_> {
+    /// Counts the rows that the call wrote or returned, and the bytes of its answer.
+    pub(crate) fn answered(&self, rows: u64, bytes: usize) {
+        let handles = self.handles();
+        handles.rows.increment(rows);
+        handles.sent.increment(bytes as u64);
     }
 
-    /// Ends a call that wrote or returned these rows, with an answer of these bytes.
-    pub(crate) fn succeeded(mut self, rows: u64, bytes: usize) {
-        self.has_succeeded = true;
-        self.handles().rows.increment(rows);
-        self.handles().sent.increment(bytes as u64);
+    pub(crate) fn end(&self, outcome: Outcome, took: Duration) {
+        let handles = self.handles();
+        handles.requests.increment(1);
+        handles.errors.increment(u64::from(outcome.is_error()));
+        handles.seconds.record(took);
     }
 
     fn handles(&self) -> &Handles {
-        let rpc = RPCS[self.rpc];
-        self.slot.calls.0[self.rpc].get_or_init(|| {
+        let rpc = self.call.name;
+        self.slot.calls.0[self.call.position].get_or_init(|| {
             with_local_recorder(&self.slot.series, || Handles {
                 requests: counter!("holdfast_collection_requests_total", "rpc" => rpc),
                 errors: counter!("holdfast_collection_errors_total", "rpc" => rpc),
@@ -84,16 +80,5 @@ impl<'p> Call<'p> {
                 sent: counter!("holdfast_collection_sent_bytes_total", "rpc" => rpc),
             })
         })
-    }
-}
-
-impl Drop for Call<'_> {
-    fn drop(&mut self) {
-        let handles = self.handles();
-        handles.requests.increment(1);
-        handles.errors.increment(u64::from(!self.has_succeeded));
-        handles
-            .seconds
-            .record(self.clock.monotonic().saturating_sub(self.started));
     }
 }

@@ -9,53 +9,11 @@ use holdfast_meta::{
 };
 use holdfast_proto::milvus::milvus;
 
-use crate::{call::AnyRequest, past, session::Caller};
-
-/// Calls that run at any site although the audit log does not class them as reads. All other
-/// non-read calls need the primary.
-const LOCAL: [&str; 14] = [
-    // Each site has its own nodes.
-    "CreateResourceGroup",
-    "DropResourceGroup",
-    "UpdateResourceGroups",
-    "TransferNode",
-    "TransferReplica",
-    "LoadBalance",
-    "Prewarm",
-    // These calls change nothing.
-    "ListCredUsers",
-    "SelectUser",
-    "SelectRole",
-    "SelectGrant",
-    "BackupRBAC",
-    "ListPrivilegeGroups",
-    // This call goes to the site that is to become the primary.
-    "UpdateReplicateConfiguration",
-];
-
-/// Reads of what only the primary knows: jobs and snapshots.
-const READS_OF_THE_PRIMARY: [&str; 10] = [
-    "GetFlushState",
-    "GetFlushAllState",
-    "GetCompactionState",
-    "GetCompactionStateWithPlans",
-    "GetImportState",
-    "ListImportTasks",
-    "ListSnapshots",
-    "DescribeSnapshot",
-    "GetRestoreSnapshotState",
-    "ListRestoreSnapshotJobs",
-];
-
-/// Calls that flush or start a job, which a primary does not do while it hands over.
-const JOBS: [&str; 6] = [
-    "Flush",
-    "FlushAll",
-    "ManualCompaction",
-    "Import",
-    "CreateSnapshot",
-    "RestoreSnapshot",
-];
+use crate::{
+    call::{AnyRequest, Kind, Site},
+    past,
+    session::Caller,
+};
 
 /// A call that needs a primary.
 #[derive(Debug, PartialEq, Eq)]
@@ -63,40 +21,35 @@ pub(super) struct Route {
     /// The group whose primary answers.
     pub(super) group: String,
     pub(super) needs_jobs: bool,
-    /// Whether the call may change definitions or users.
-    pub(super) changes_definitions: bool,
 }
 
 impl Route {
     /// Returns the route to a call's primary, or `None` if any site can answer the call.
     pub(super) fn of(
         catalog: &CatalogSnapshot,
-        call: &str,
+        kind: Kind,
         caller: &Caller,
         request: &dyn AnyRequest,
     ) -> Option<Self> {
-        let (class, _) = request.kind();
-        let target = request.subject();
-        let needs_primary = match class {
-            // The recovery window is the primary's.
-            Class::Read => READS_OF_THE_PRIMARY.contains(&call) || is_of_the_past(&target),
-            Class::Write | Class::Definition | Class::Access => !LOCAL.contains(&call),
-        };
-        let topology = catalog.topology().filter(|_| needs_primary)?;
+        let topology = catalog.topology()?;
+        let target = request.target();
+        // The recovery window is the primary's.
+        let reads_the_past = kind.class() == Some(Class::Read) && is_of_the_past(&target);
+        if kind.site() == Site::Any && !reads_the_past {
+            return None;
+        }
         let request: &dyn Any = request;
         let database = match request.downcast_ref::<milvus::PinSnapshotDataRequest>() {
             // A pin belongs to a database, although its privilege is cluster-wide.
             Some(pin) => Some(pin.db_name.as_str()),
-            None => database_of(&target).filter(|_| class != Class::Access),
+            None => database_of(&target).filter(|_| !matches!(kind, Kind::Access(_))),
         };
         let database = database.map_or(DEFAULT_DATABASE, |name| caller.database(name));
         let group =
             group_by_id(topology, request).unwrap_or_else(|| topology.group_of_database(database));
         Some(Self {
             group: group.name.clone(),
-            needs_jobs: JOBS.contains(&call),
-            changes_definitions: matches!(class, Class::Definition | Class::Access)
-                || call == "GetRestoreSnapshotState",
+            needs_jobs: kind.site() == Site::PrimaryWithJobs,
         })
     }
 }

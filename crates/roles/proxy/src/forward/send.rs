@@ -4,12 +4,12 @@ use std::error::Error;
 
 use bytes::{Buf, BufMut, Bytes};
 use holdfast_types::{Code, Failure};
-use http::uri::PathAndQuery;
+use http::{HeaderMap, HeaderValue, uri::PathAndQuery};
 use tonic::{
     ConnectError, Request, Status,
     client::Grpc,
     codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
-    metadata::{AsciiMetadataValue, MetadataMap},
+    metadata::MetadataMap,
     transport::Channel,
 };
 
@@ -31,16 +31,16 @@ const PASSED_ON: [&str; 4] = [
 
 /// Who has sent a call.
 #[derive(Debug)]
-pub(crate) struct Origin {
-    headers: [Option<AsciiMetadataValue>; PASSED_ON.len()],
+pub(super) struct Origin {
+    headers: [Option<HeaderValue>; PASSED_ON.len()],
     pub(super) is_forwarded: bool,
 }
 
 impl Origin {
-    pub(super) fn of(metadata: &MetadataMap) -> Self {
+    pub(super) fn of(headers: &HeaderMap) -> Self {
         Self {
-            headers: PASSED_ON.map(|name| metadata.get(name).cloned()),
-            is_forwarded: metadata.contains_key(FORWARDED),
+            headers: PASSED_ON.map(|name| headers.get(name).cloned()),
+            is_forwarded: headers.contains_key(FORWARDED),
         }
     }
 }
@@ -54,7 +54,7 @@ pub(crate) struct Change {
 
 impl Change {
     /// Adds the term and revision to the headers of an answer.
-    pub(crate) fn put(self, headers: &mut MetadataMap) {
+    pub(crate) fn put(self, headers: &mut HeaderMap) {
         headers.append(CHANGE, self.term.into());
         headers.append(CHANGE, self.revision.into());
     }
@@ -89,11 +89,11 @@ pub(super) async fn send(
     message: Bytes,
 ) -> Result<(Bytes, Option<Change>), Unanswered> {
     let mut request = Request::new(message);
-    let metadata = request.metadata_mut();
-    metadata.insert(FORWARDED, AsciiMetadataValue::from_static("1"));
+    let headers: &mut HeaderMap = request.metadata_mut().as_mut();
+    headers.insert(FORWARDED, HeaderValue::from_static("1"));
     for (name, value) in PASSED_ON.into_iter().zip(&origin.headers) {
         if let Some(value) = value {
-            metadata.insert(name, value.clone());
+            headers.insert(name, value.clone());
         }
     }
     let path = PathAndQuery::try_from(format!("/milvus.proto.milvus.MilvusService/{call}"))

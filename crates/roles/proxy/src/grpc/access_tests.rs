@@ -6,22 +6,27 @@ use std::{
     future::poll_fn,
     pin::Pin,
     sync::Arc,
+    task::{Context, Poll, ready},
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use bytes::Bytes;
+use futures::FutureExt;
 use holdfast_access::{
     Options,
     model::{Grant, ObjectType},
 };
 use holdfast_admission::audit::{AuditLog, Class, Event, Sink};
 use holdfast_meta::DEFAULT_DATABASE;
-use http_body::Body as _;
+use http_body::{Body as _, Frame};
 use parking_lot::Mutex;
 use prost::Message;
 use prost_types::FileDescriptorSet;
+use tokio::sync::oneshot;
 use tonic::{Code, Status, body::Body, codegen::Service};
 
-use crate::{BUILT, Proxy, UNBUILT, fakes};
+use super::{CALLS, tests::built_and_unbuilt};
+use crate::{Proxy, fakes};
 
 /// Calls that every user may make. They are about nothing, or show only what the user may know.
 const OPEN: &[&str] = &[
@@ -77,11 +82,11 @@ const READS: &[&str] = &[
 ];
 
 /// The collection that exists, and one of the same length that does not.
-const BOOKS: &str = "books";
+pub(crate) const BOOKS: &str = "books";
 const NOOKS: &str = "nooks";
 
 /// A proxy that asks for a login, with the collection [`BOOKS`] and the API keys of three users.
-async fn world() -> (Proxy, BTreeMap<&'static str, String>) {
+pub(crate) async fn world() -> (Proxy, BTreeMap<&'static str, String>) {
     let (mut proxy, _) = fakes::proxy().await;
     fakes::collection(&proxy, BOOKS).await;
     let options = Options {
@@ -184,9 +189,9 @@ fn http_body_of(bytes: Vec<u8>) -> Body {
 /// The implemented calls that this caller is authorized to make.
 async fn let_in(proxy: &Proxy, who: &str) -> BTreeSet<&'static str> {
     let mut admitted = BTreeSet::new();
-    for name in BUILT {
+    for name in built_and_unbuilt().0 {
         match call(proxy, Some(who), name, BOOKS).await.0 {
-            Code::Ok => drop(admitted.insert(*name)),
+            Code::Ok => drop(admitted.insert(name)),
             Code::PermissionDenied => {}
             other => panic!("{name}: {other:?}"),
         }
@@ -197,7 +202,7 @@ async fn let_in(proxy: &Proxy, who: &str) -> BTreeSet<&'static str> {
 #[tokio::test(start_paused = true)]
 async fn nobody_gets_in_without_the_right_credentials() {
     let (proxy, _) = world().await;
-    for name in BUILT.iter().chain(UNBUILT) {
+    for name in CALLS.iter().map(|call| call.name) {
         for who in [None, Some("hf_0123"), Some("no colon")] {
             let (code, _) = call(&proxy, who, name, BOOKS).await;
             assert_eq!(code, Code::Unauthenticated, "{name}: {who:?}");
@@ -218,14 +223,15 @@ async fn a_user_may_make_the_calls_that_its_privileges_allow() {
     let set = |names: &[&[&'static str]]| names.concat().into_iter().collect::<BTreeSet<_>>();
     assert_eq!(let_in(&proxy, &keys["reader"]).await, set(&[OPEN, READS]));
     assert_eq!(let_in(&proxy, &keys["stranger"]).await, set(&[OPEN]));
-    assert_eq!(let_in(&proxy, &keys["root"]).await, set(&[BUILT]));
+    assert_eq!(let_in(&proxy, &keys["root"]).await, built_and_unbuilt().0);
 }
 
 #[tokio::test]
 async fn a_stranger_can_not_tell_whether_a_collection_exists() {
     let (proxy, keys) = world().await;
     let stranger = Some(&*keys["stranger"]);
-    for name in BUILT
+    let (built, _) = built_and_unbuilt();
+    for name in built
         .iter()
         .filter(|name| request(name, BOOKS) != request(name, NOOKS))
     {
@@ -243,6 +249,55 @@ async fn a_stranger_can_not_tell_whether_a_collection_exists() {
         let is_listed = listed.windows(BOOKS.len()).any(|w| w == BOOKS.as_bytes());
         assert_eq!(is_listed, sees, "{who}");
     }
+}
+
+/// A body whose one frame comes when the test sends it.
+struct Late(Option<oneshot::Receiver<Bytes>>);
+
+impl http_body::Body for Late {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let Some(receiver) = &mut self.0 else {
+            return Poll::Ready(None);
+        };
+        let bytes = ready!(receiver.poll_unpin(cx)).unwrap();
+        self.0 = None;
+        Poll::Ready(Some(Ok(Frame::data(bytes))))
+    }
+}
+
+#[tokio::test]
+async fn a_request_that_is_sent_slowly_does_not_outlast_a_revocation() {
+    let (proxy, keys) = world().await;
+    let message = request("DescribeCollection", BOOKS);
+    let mut framed = vec![0, 0, 0, 0, u8::try_from(message.len()).unwrap()];
+    framed.extend(message);
+    let begin = || {
+        let (sender, receiver) = oneshot::channel();
+        let request = http::Request::post("/milvus.proto.milvus.MilvusService/DescribeCollection")
+            .header("authorization", STANDARD.encode(&keys["reader"]))
+            .body(Body::new(Late(Some(receiver))));
+        let mut answer = proxy.clone().into_server().call(request.unwrap());
+        assert!((&mut answer).now_or_never().is_none());
+        let framed = framed.clone();
+        async move {
+            sender.send(framed.into()).unwrap();
+            let refusal = Status::from_header_map(answer.await.unwrap().headers());
+            refusal.map(|status| status.code())
+        }
+    };
+    let [first, second, third] = [begin(), begin(), begin()];
+    let access = proxy.admission.gate.access();
+    assert_eq!(first.await, None);
+    access.remove_role("reader", "reader").await.unwrap();
+    assert_eq!(second.await, Some(Code::PermissionDenied));
+    access.drop_user("reader").await.unwrap();
+    assert_eq!(third.await, Some(Code::Unauthenticated));
 }
 
 #[derive(Default)]

@@ -70,9 +70,7 @@ fn a_call_is_listed_as_working_if_and_only_if_a_function_answers_it() {
             .filter(|(_, works, _)| (*works != "no") == is_built);
         found.map(|(name, ..)| name).collect()
     };
-    let set = |names: &[&'static str]| names.iter().copied().collect();
-    assert_eq!(of(false), set(crate::UNBUILT));
-    assert_eq!(of(true), set(crate::BUILT));
+    assert_eq!((of(true), of(false)), super::tests::built_and_unbuilt());
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use holdfast_admission::limits::{LimitOptions, denial_of};
+use holdfast_admission::limits::LimitOptions;
 use holdfast_members::{Member, MemberRole, Members};
 use holdfast_meta::{CollectionMeta, limits::Limit};
 use holdfast_node_api::coordinator::StoredSegment;
@@ -198,10 +198,4 @@ async fn a_full_database_takes_only_deletes_and_outlasts_an_outage() {
     world.parts.script().failure = None;
     world.clock.advance(SECOND);
     assert_eq!(world.write(&world.b, Limit::Upsert).await, Ok(()));
-}
-
-#[test]
-fn calls_are_denied_by_names_that_exist() {
-    let denied = crate::BUILT.iter().filter(|c| !denial_of(c).is_empty());
-    assert_eq!(denied.count(), 26);
 }

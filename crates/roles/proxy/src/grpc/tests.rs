@@ -5,8 +5,8 @@ use std::{collections::BTreeSet, future::poll_fn, pin::Pin};
 use http_body::Body as _;
 use tonic::{Code, Status, body::Body, codegen::Service};
 
-use super::{BUILT, UNBUILT};
-use crate::{Options, Proxy, fakes};
+use super::CALLS;
+use crate::{Options, Proxy, call::Kind, fakes};
 
 /// Calls that are not built, and whose answers have no field for a failure.
 const WITHOUT_STATUS: [&str; 1] = ["CreateReplicateStream"];
@@ -14,6 +14,17 @@ const WITHOUT_STATUS: [&str; 1] = ["CreateReplicateStream"];
 const EMPTY: &str = "\0\0\0\0\0";
 /// `code: 3000` in a Milvus `Status`.
 const UNSUPPORTED: [u8; 3] = [3 << 3, 0xb8, 0x17];
+
+/// The names of the calls that are built, and of those that are not.
+pub(super) fn built_and_unbuilt() -> (BTreeSet<&'static str>, BTreeSet<&'static str>) {
+    let names = |is_built: bool| {
+        let calls = CALLS.iter();
+        let calls =
+            calls.filter(|it| is_built != matches!(it.kind, Kind::Unbuilt | Kind::UnbuiltStream));
+        calls.map(|it| it.name).collect()
+    };
+    (names(true), names(false))
+}
 
 /// Sends a request. Returns the gRPC status and the bytes of the answer.
 async fn call(proxy: &Proxy, name: &str, request: &str) -> (Status, Vec<u8>) {
@@ -62,8 +73,8 @@ async fn every_call_reports_failures_within_its_answer() {
             unbuilt.insert(*name);
         }
     }
-    assert_eq!(unbuilt, UNBUILT.iter().copied().collect());
-    assert_eq!(names.len(), BUILT.len() + UNBUILT.len());
+    assert_eq!(unbuilt, built_and_unbuilt().1);
+    assert_eq!(names.len(), CALLS.len());
 }
 
 #[tokio::test]
@@ -95,4 +106,29 @@ async fn an_answer_that_is_too_large_is_refused_with_a_remedy() {
     assert_eq!(status.code(), Code::Ok, "{status}");
     let text = String::from_utf8_lossy(&answer);
     assert!(text.contains("ask for fewer rows"), "{text}");
+}
+
+#[test]
+fn dump_table() {
+    for c in CALLS {
+        let k = c.kind;
+        let h = match c.handler {
+            crate::call::Handler::Plain(_) => "Plain",
+            crate::call::Handler::Read(_) => "Read",
+            crate::call::Handler::Write(_) => "Write",
+        };
+        println!(
+            "ROW|{}|{:?}|{:?}|{:?}|{:?}|{}|{:?}|{:?}|{:?}|{h}|{}",
+            c.name,
+            k.class(),
+            c.privilege,
+            k.site(),
+            k.awaited(),
+            k.changes_definitions(),
+            k.ddl(),
+            k.memory(),
+            k.counted(),
+            super::find(c.name).unwrap().name
+        );
+    }
 }

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use holdfast_access::{Place, Privilege};
-use holdfast_admission::Needs;
 use holdfast_node_api::query_node::node_names;
 use holdfast_proto::{
     milvus::{
@@ -17,7 +16,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::{
-    Proxy, read,
+    Proxy,
+    call::AnyRequest,
+    past, read,
     session::{Caller, NODE, SERVER_VERSION, node_number},
 };
 
@@ -289,7 +290,9 @@ pub(crate) async fn dummy(
         let denied = query.target().denied(caller, Privilege::Query);
         return Err(Failure::invalid(denied.message()));
     }
-    read::query::query(proxy, caller, query).await?;
+    let (meta, at) =
+        past::collection(proxy, caller, &query.db_name, &query.collection_name, 0).await?;
+    read::query::query(proxy, caller, query, meta, at).await?;
     Ok(milvus::DummyResponse {
         response: json!({ "status": "success" }).to_string(),
     })

@@ -37,11 +37,11 @@ pub(super) enum ReadError {
 /// Reads requests as memory allows.
 #[derive(Clone, Debug)]
 pub(crate) struct RequestReader {
-    pub(crate) budget: Arc<MemoryBudget>,
+    pub(super) budget: Arc<MemoryBudget>,
     /// How long a request waits for memory before it is refused.
-    pub(crate) memory_wait_max: Duration,
-    pub(crate) message_bytes_max: usize,
-    pub(crate) unknown_fields: UnknownFields,
+    pub(super) memory_wait_max: Duration,
+    pub(super) message_bytes_max: usize,
+    pub(super) unknown_fields: UnknownFields,
 }
 
 impl RequestReader {
@@ -194,11 +194,6 @@ impl RequestReader {
 pub(super) struct BufferedBody(VecDeque<Result<Frame<Bytes>, Status>>);
 
 impl BufferedBody {
-    /// A message of no bytes.
-    pub(super) fn empty() -> Self {
-        Self::of(Vec::new())
-    }
-
     /// A message that is not compressed.
     fn of(message: Vec<u8>) -> Self {
         let len = u32::try_from(message.len()).expect("messages have a maximum size");

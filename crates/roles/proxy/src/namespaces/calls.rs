@@ -1,10 +1,13 @@
 //! The calls for namespaces. Those that read also take a collection's name with a time.
 
+use std::sync::Arc;
+
+use holdfast_meta::CollectionMeta;
 use holdfast_proto::{kv, milvus::milvus, status};
 use holdfast_types::{Failure, Namespace};
 
 use super::{Listing, Namespaces, PAGE_MAX, not_found};
-use crate::{Proxy, past, resolve, session::Caller, write::drop_namespace::drop_namespace};
+use crate::{Proxy, resolve, session::Caller, write::drop_namespace::drop_namespace};
 
 /// The size of a page if the request names none.
 const PAGE_DEFAULT: usize = 1_000;
@@ -27,10 +30,10 @@ pub(crate) async fn create(
 /// Deletes all rows of a namespace. Dropping one without rows succeeds.
 pub(crate) async fn drop(
     proxy: &Proxy,
-    caller: &Caller,
+    _caller: &Caller,
     request: milvus::DropNamespaceRequest,
+    meta: Arc<CollectionMeta>,
 ) -> Result<milvus::DropNamespaceResponse, Failure> {
-    let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
     resolve::check_has_namespaces(&meta)?;
     let namespace = Namespace::new(&request.namespace_name)?;
     drop_namespace(proxy, &meta, &request.collection_name, namespace).await?;
@@ -43,21 +46,14 @@ pub(crate) async fn drop(
 /// Whether a namespace has rows.
 pub(crate) async fn has(
     proxy: &Proxy,
-    caller: &Caller,
+    _caller: &Caller,
     request: milvus::HasNamespaceRequest,
+    meta: Arc<CollectionMeta>,
+    at: u64,
 ) -> Result<milvus::HasNamespaceResponse, Failure> {
-    let found = past::read(
-        proxy,
-        caller,
-        request,
-        |it| (&it.db_name, &it.collection_name, 0),
-        move |request, meta, at| async move {
-            let namespaces = Namespaces::of(proxy, meta, at)?;
-            namespaces.has(&request.namespace_name).await
-        },
-    );
+    let namespaces = Namespaces::of(proxy, meta, at)?;
     Ok(milvus::HasNamespaceResponse {
-        value: found.await?,
+        value: namespaces.has(&request.namespace_name).await?,
         status: Some(status::ok()),
     })
 }
@@ -65,24 +61,17 @@ pub(crate) async fn has(
 /// Counts the rows of a namespace. The count is exact even if the request does not ask for that.
 pub(crate) async fn stats(
     proxy: &Proxy,
-    caller: &Caller,
+    _caller: &Caller,
     request: milvus::GetNamespaceStatsRequest,
+    meta: Arc<CollectionMeta>,
+    at: u64,
 ) -> Result<milvus::GetNamespaceStatsResponse, Failure> {
-    let namespace_name = request.namespace_name.clone();
-    let counted = past::read(
-        proxy,
-        caller,
-        request,
-        |it| (&it.db_name, &it.collection_name, 0),
-        move |request, meta, at| async move {
-            let namespaces = Namespaces::of(proxy, meta, at)?;
-            namespaces.rows(&request.namespace_name).await
-        },
-    );
-    let rows = i64::try_from(counted.await?).unwrap_or(i64::MAX);
+    let namespaces = Namespaces::of(proxy, meta, at)?;
+    let rows = namespaces.rows(&request.namespace_name).await?;
+    let rows = i64::try_from(rows).unwrap_or(i64::MAX);
     Ok(milvus::GetNamespaceStatsResponse {
         status: Some(status::ok()),
-        namespace_name,
+        namespace_name: request.namespace_name,
         stats: Some(milvus::NamespaceStats {
             stats: vec![kv::pair("row_count", rows.to_string())],
             approx_entity_count: rows,
@@ -98,15 +87,15 @@ pub(crate) async fn describe(
     proxy: &Proxy,
     caller: &Caller,
     request: milvus::DescribeNamespaceRequest,
+    meta: Arc<CollectionMeta>,
+    at: u64,
 ) -> Result<milvus::DescribeNamespaceResponse, Failure> {
     let mut described = info(&request.collection_name, &request.namespace_name);
     let count = milvus::GetNamespaceStatsRequest {
-        db_name: request.db_name,
-        collection_name: request.collection_name,
         namespace_name: request.namespace_name,
         ..Default::default()
     };
-    described.stats = stats(proxy, caller, count).await?.stats;
+    described.stats = stats(proxy, caller, count, meta, at).await?.stats;
     if described
         .stats
         .as_ref()
@@ -123,26 +112,12 @@ pub(crate) async fn describe(
 /// Lists one page of namespaces. The token of the next page is the last name of this one.
 pub(crate) async fn list(
     proxy: &Proxy,
-    caller: &Caller,
+    _caller: &Caller,
     request: milvus::ListNamespacesRequest,
+    meta: Arc<CollectionMeta>,
+    at: u64,
 ) -> Result<milvus::ListNamespacesResponse, Failure> {
-    past::read(
-        proxy,
-        caller,
-        request,
-        |it| (&it.db_name, &it.collection_name, 0),
-        move |request, meta, at| async move {
-            let namespaces = Namespaces::of(proxy, meta, at)?;
-            page(&namespaces, &request).await
-        },
-    )
-    .await
-}
-
-async fn page(
-    namespaces: &Namespaces<'_>,
-    request: &milvus::ListNamespacesRequest,
-) -> Result<milvus::ListNamespacesResponse, Failure> {
+    let namespaces = Namespaces::of(proxy, meta, at)?;
     let size = match usize::try_from(request.page_size) {
         Ok(0) => PAGE_DEFAULT,
         Ok(size) if size <= PAGE_MAX => size,

@@ -44,21 +44,7 @@ const NO_ORDER: &str = "order_by is not supported for hybrid search: its ranker 
 /// Searches several vector fields and ranks what they find together.
 pub(crate) async fn hybrid_search(
     proxy: &Proxy,
-    caller: &Caller,
-    request: milvus::HybridSearchRequest,
-) -> Result<Reply<milvus::SearchResults>, Failure> {
-    crate::past::read(
-        proxy,
-        caller,
-        request,
-        |it| (&it.db_name, &it.collection_name, it.travel_timestamp),
-        move |request, meta, at| hybrid_search_once(proxy, request, meta, at),
-    )
-    .await
-}
-
-async fn hybrid_search_once(
-    proxy: &Proxy,
+    _caller: &Caller,
     mut request: milvus::HybridSearchRequest,
     meta: Arc<CollectionMeta>,
     travel_timestamp: u64,

@@ -80,21 +80,6 @@ pub(crate) async fn query(
     proxy: &Proxy,
     caller: &Caller,
     request: milvus::QueryRequest,
-) -> Result<Reply<milvus::QueryResults>, Failure> {
-    past::read(
-        proxy,
-        caller,
-        request,
-        |it| (&it.db_name, &it.collection_name, it.travel_timestamp),
-        move |request, meta, at| query_once(proxy, caller, request, meta, at),
-    )
-    .await
-}
-
-async fn query_once(
-    proxy: &Proxy,
-    caller: &Caller,
-    request: milvus::QueryRequest,
     meta: Arc<CollectionMeta>,
     travel_timestamp: u64,
 ) -> Result<Reply<milvus::QueryResults>, Failure> {

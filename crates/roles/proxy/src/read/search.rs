@@ -119,21 +119,6 @@ pub(crate) enum Input {
 pub(crate) async fn search(
     proxy: &Proxy,
     caller: &Caller,
-    request: milvus::SearchRequest,
-) -> Result<Reply<milvus::SearchResults>, Failure> {
-    past::read(
-        proxy,
-        caller,
-        request,
-        |it| (&it.db_name, &it.collection_name, it.travel_timestamp),
-        move |request, meta, at| search_once(proxy, caller, request, meta, at),
-    )
-    .await
-}
-
-async fn search_once(
-    proxy: &Proxy,
-    caller: &Caller,
     mut request: milvus::SearchRequest,
     meta: Arc<CollectionMeta>,
     travel_timestamp: u64,

@@ -48,8 +48,8 @@ pub(crate) async fn delete(
     proxy: &Proxy,
     caller: &Caller,
     request: milvus::DeleteRequest,
+    meta: Arc<CollectionMeta>,
 ) -> Result<milvus::MutationResult, Failure> {
-    let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
     check_no_principal(&request.rls_principal)?;
     let namespace = resolve::namespace(&meta, &request.namespace, [&request.partition_name])?;
     let (writer, request) = Writer::of(proxy, &meta, caller, request).await?;

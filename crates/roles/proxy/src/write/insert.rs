@@ -38,8 +38,8 @@ pub(crate) async fn insert(
     proxy: &Proxy,
     caller: &Caller,
     mut request: milvus::InsertRequest,
+    meta: Arc<CollectionMeta>,
 ) -> Result<milvus::MutationResult, Failure> {
-    let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
     check_schema(&meta, request.schema_timestamp)?;
     check_no_principal(&request.rls_principal)?;
     let is_import = field_data::has_restored_rows(request.base.as_ref());

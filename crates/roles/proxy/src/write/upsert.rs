@@ -47,8 +47,8 @@ pub(crate) async fn upsert(
     proxy: &Proxy,
     caller: &Caller,
     mut request: milvus::UpsertRequest,
+    meta: Arc<CollectionMeta>,
 ) -> Result<milvus::MutationResult, Failure> {
-    let meta = resolve::collection(proxy, caller, &request.db_name, &request.collection_name)?;
     check_schema(&meta, request.schema_timestamp)?;
     check_no_principal(&request.rls_principal)?;
     let namespace = resolve::namespace(&meta, &request.namespace, [&request.partition_name])?;

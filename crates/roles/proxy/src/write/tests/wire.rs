@@ -1,7 +1,10 @@
 //! Requests, and rows as JSON.
 
+use std::sync::Arc;
+
 use arrow_array::RecordBatch;
 use bytes::Bytes;
+use holdfast_meta::CollectionMeta;
 use holdfast_node_api::write::WritePart;
 use holdfast_proto::{
     field_data,
@@ -21,7 +24,7 @@ use holdfast_types::{
 use serde_json::{Map, Value, json};
 
 use super::node::World;
-use crate::{fakes, session::Caller, write};
+use crate::{fakes, resolve, session::Caller, write};
 
 pub(super) fn caller() -> Caller {
     fakes::caller("")
@@ -298,16 +301,23 @@ pub(super) fn deleting(expr: &str) -> milvus::DeleteRequest {
 type Answer = Result<milvus::MutationResult, Failure>;
 
 impl World {
+    fn resolve(&self, database: &str, name: &str) -> Result<Arc<CollectionMeta>, Failure> {
+        resolve::collection(&self.proxy, &caller(), database, name)
+    }
+
     pub(super) async fn insert(&self, request: milvus::InsertRequest) -> Answer {
-        write::insert::insert(&self.proxy, &caller(), request).await
+        let meta = self.resolve(&request.db_name, &request.collection_name)?;
+        write::insert::insert(&self.proxy, &caller(), request, meta).await
     }
 
     pub(super) async fn upsert(&self, request: milvus::UpsertRequest) -> Answer {
-        write::upsert::upsert(&self.proxy, &caller(), request).await
+        let meta = self.resolve(&request.db_name, &request.collection_name)?;
+        write::upsert::upsert(&self.proxy, &caller(), request, meta).await
     }
 
     pub(super) async fn delete(&self, request: milvus::DeleteRequest) -> Answer {
-        write::delete::delete(&self.proxy, &caller(), request).await
+        let meta = self.resolve(&request.db_name, &request.collection_name)?;
+        write::delete::delete(&self.proxy, &caller(), request, meta).await
     }
 
     /// All live rows, as a client reads them, in key order.
@@ -321,7 +331,8 @@ impl World {
             }],
             ..Default::default()
         };
-        let found = crate::read::query::query(&self.proxy, &caller(), request)
+        let meta = self.resolve("", "c").unwrap();
+        let found = crate::read::query::query(&self.proxy, &caller(), request, meta, 0)
             .await
             .unwrap();
         to_json(&found.decode().fields_data)

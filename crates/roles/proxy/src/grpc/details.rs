@@ -1,12 +1,11 @@
-//! The details that the audit log records for Milvus calls besides their target, such as who was
+//! The details that the audit log records for calls besides their target, such as who was
 //! granted what.
 
+use holdfast_admission::{Caller, audit::Details};
 use holdfast_proto::{
     kv::{REPLACES, REPLACES_AND_KEEPS},
     milvus::{common::KeyValuePair, milvus},
 };
-
-use crate::{Caller, audit::Details};
 
 /// Maximum number of list items that are recorded. More would not fit into an audit line.
 const ITEMS_MAX: usize = 1_000;
@@ -41,7 +40,7 @@ fn privilege(grantor: Option<&milvus::GrantorEntity>) -> &str {
     privilege.map_or("", |privilege| &privilege.name)
 }
 
-pub(crate) fn membership(request: &milvus::OperateUserRoleRequest, _: &Caller) -> Details {
+pub(super) fn membership(request: &milvus::OperateUserRoleRequest, _: &Caller) -> Details {
     of(&[
         action(request.r#type),
         ("user", &request.username),
@@ -49,7 +48,7 @@ pub(crate) fn membership(request: &milvus::OperateUserRoleRequest, _: &Caller) -
     ])
 }
 
-pub(crate) fn grant(request: &milvus::OperatePrivilegeRequest, _: &Caller) -> Details {
+pub(super) fn grant(request: &milvus::OperatePrivilegeRequest, _: &Caller) -> Details {
     let Some(grant) = &request.entity else {
         return Details::new();
     };
@@ -66,7 +65,7 @@ pub(crate) fn grant(request: &milvus::OperatePrivilegeRequest, _: &Caller) -> De
     ])
 }
 
-pub(crate) fn grant_v2(request: &milvus::OperatePrivilegeV2Request, _: &Caller) -> Details {
+pub(super) fn grant_v2(request: &milvus::OperatePrivilegeV2Request, _: &Caller) -> Details {
     of(&[
         action(request.r#type),
         ("role", role(request.role.as_ref())),
@@ -76,12 +75,12 @@ pub(crate) fn grant_v2(request: &milvus::OperatePrivilegeV2Request, _: &Caller) 
     ])
 }
 
-pub(crate) fn group(request: &milvus::OperatePrivilegeGroupRequest, _: &Caller) -> Details {
+pub(super) fn group(request: &milvus::OperatePrivilegeGroupRequest, _: &Caller) -> Details {
     let privileges = list(request.privileges.iter().map(|it| it.name.clone()));
     of(&[action(request.r#type), ("privileges", &privileges)])
 }
 
-pub(crate) fn credential(request: &milvus::UpdateCredentialRequest, _: &Caller) -> Details {
+pub(super) fn credential(request: &milvus::UpdateCredentialRequest, _: &Caller) -> Details {
     let changed = if request.new_password.is_empty() {
         "description"
     } else {
@@ -90,7 +89,7 @@ pub(crate) fn credential(request: &milvus::UpdateCredentialRequest, _: &Caller) 
     of(&[("changed", changed)])
 }
 
-pub(crate) fn restored_access(request: &milvus::RestoreRbacMetaRequest, _: &Caller) -> Details {
+pub(super) fn restored_access(request: &milvus::RestoreRbacMetaRequest, _: &Caller) -> Details {
     let Some(all) = &request.rbac_meta else {
         return Details::new();
     };
@@ -132,15 +131,15 @@ fn properties(set: &[KeyValuePair], removed: &[String]) -> Details {
     ]
 }
 
-pub(crate) fn altered_database(request: &milvus::AlterDatabaseRequest, _: &Caller) -> Details {
+pub(super) fn altered_database(request: &milvus::AlterDatabaseRequest, _: &Caller) -> Details {
     properties(&request.properties, &request.delete_keys)
 }
 
-pub(crate) fn altered_collection(request: &milvus::AlterCollectionRequest, _: &Caller) -> Details {
+pub(super) fn altered_collection(request: &milvus::AlterCollectionRequest, _: &Caller) -> Details {
     properties(&request.properties, &request.delete_keys)
 }
 
-pub(crate) fn renamed_collection(request: &milvus::RenameCollectionRequest, _: &Caller) -> Details {
+pub(super) fn renamed_collection(request: &milvus::RenameCollectionRequest, _: &Caller) -> Details {
     let mut details = of(&[("to_database", &request.new_db_name)]);
     let base = request.base.as_ref();
     let has = |key| base.is_some_and(|it| it.properties.contains_key(key));
@@ -152,7 +151,7 @@ pub(crate) fn renamed_collection(request: &milvus::RenameCollectionRequest, _: &
     details
 }
 
-pub(crate) fn restored_snapshot(
+pub(super) fn restored_snapshot(
     request: &milvus::RestoreSnapshotRequest,
     caller: &Caller,
 ) -> Details {
