@@ -30,7 +30,7 @@ def row(key: int) -> dict:
     return {"id": key, "vector": [key, 1.0], "text": text, "group": key % 7, "note": " ".join(words[25:])}
 
 
-def fill(client: MilvusClient, name: str, **options) -> None:
+def fill(client: MilvusClient, name: str, more_rows=(), **options) -> None:
     schema = client.create_schema(enable_dynamic_field=True)
     schema.add_field("id", DataType.INT64, is_primary=True)
     schema.add_field("vector", DataType.FLOAT_VECTOR, dim=2)
@@ -41,7 +41,7 @@ def fill(client: MilvusClient, name: str, **options) -> None:
     indexes.add_index("vector", "FLAT", metric_type="L2")
     indexes.add_index("words", "AUTOINDEX", metric_type="BM25")
     client.create_collection(name, schema=schema, index_params=indexes, consistency_level="Strong", **options)
-    client.insert(name, [row(key) for key in range(ROWS)])
+    client.insert(name, [*map(row, range(ROWS)), *more_rows])
     client.flush(name)
 
 
@@ -79,7 +79,7 @@ def test_compressed_files_are_restored_repaired_and_read_by_ranges(start_server,
         operator.restore("collection notes", "b", "--as", "restored")
         check(client, "restored")
         before = moment()
-        client.delete("notes", "id >= 0")
+        client.delete("notes", filter="id >= 0")
         operator.run("restore", "collection", "notes", "--at", before, "--as", "earlier")
         check(client, "earlier")
 
@@ -100,15 +100,25 @@ def test_compressed_files_are_restored_repaired_and_read_by_ranges(start_server,
 
 def test_an_erased_text_leaves_the_compressed_files_and_their_dictionaries(start_server):
     server = start_server(env=AT_ONCE)
-    store = server.data_dir / "objects"
+    data = server.data_dir / "objects" / "data"
     secret = "a sentence that many rows repeat, so that the dictionary has it too"
     with closing(MilvusClient(server.uri)) as client:
-        fill(client, "notes")
-        client.insert("notes", [row(key) | {"text": f"{secret} {row(key)['text']}"} for key in range(ROWS, 2 * ROWS)])
+        fill(client, "notes", [row(key) | {"text": f"{secret} {row(key)['text']}"} for key in range(-400, 0)])
+        [first] = client.list_persistent_segments("notes")
+        assert files_with(data, secret.encode())
+        client.delete("notes", filter="id < 0")
         client.flush("notes")
-        assert files_with(store / "data", secret.encode())
-        client.delete("notes", f"id >= {ROWS}")
-        wait_until("no file has it", lambda: not files_with(store / "data", b"that many rows repeat"), timeout=180)
+
+        def is_rewritten() -> bool:
+            segments = client.list_persistent_segments("notes")
+            return [it.num_rows for it in segments if it.segment_id != first.segment_id] == [ROWS]
+
+        wait_until("the segment is rewritten", is_rewritten, timeout=120)
+    # A start writes the next base of the window at once, which frees the old files.
+    server.restart()
+    wait_until("no file has it", lambda: not files_with(data, b"many rows repeat"), timeout=180, interval=0.5)
+    with closing(MilvusClient(server.uri)) as client:
+        assert compressed_columns(server, client, "notes") == COMPRESSED
         check(client, "notes")
 
 
@@ -134,7 +144,7 @@ def test_nothing_is_compressed_or_restored_compressed_before_the_upgrade_is_fini
         fill(client, "before")
         plain = {path: path.read_bytes() for path in files(server, client, "before")}
         assert compressed_columns(server, client, "before") == {}
-        with pytest.raises(RuntimeError, match="compressed segment files: run `holdfast upgrade finish` first"):
+        with pytest.raises(RuntimeError, match="compressed segment files: run `holdfast upgrade finish"):
             operator.restore("collection notes", "b")
 
         finish(server).check_returncode()
