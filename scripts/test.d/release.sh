@@ -110,6 +110,12 @@ memcheck() {
     scripts/memcheck-index && scripts/memcheck-index --asan
 }
 
+# Fails if a search takes more instructions than benches/search_path.json allows.
+search_instructions() {
+    command -v valgrind || debian valgrind || return 1
+    .venv/bin/python benches/search_path.py --bin "$HOLDFAST_BIN"
+}
+
 # The tests of recovery, with servers that encrypt every database. One is left out, because it
 # renames a collection into another database.
 encrypted() {
@@ -118,7 +124,7 @@ encrypted() {
         tests/e2e/*/test_{backups,branches,moments,restores,second_bucket,window}*.py
 }
 
-release_parts=(e2e encrypted sdk vault sso stores minio models firefox monitoring cluster simulation moments log drills regions upgrade machines copy limits index arm macos docker dockerfile helm package soak)
+release_parts=(e2e encrypted sdk vault sso stores minio models firefox monitoring cluster simulation moments log drills regions upgrade machines copy limits instructions index arm macos docker dockerfile helm package soak)
 
 release_part() {
     case $1 in
@@ -156,6 +162,7 @@ release_part() {
         machines) step machines machines_drill ;;
         copy) step copy copy_drill ;;
         limits) step limits .venv/bin/python benches/limits --bin "$HOLDFAST_BIN" --short ;;
+        instructions) step instructions search_instructions ;;
         index)
             step awkward-vectors scripts/dev-cargo test -p holdfast-index --test awkward -- --ignored
             step memcheck memcheck
