@@ -38,7 +38,7 @@ use parking_lot::RwLock;
 
 pub(crate) use self::{applying::RowKeys, loading::Loaded, upkeep::ChangedShards};
 pub(crate) use self::{
-    applying::row_keys,
+    applying::{SMALL_WRITE_BYTES, row_keys},
     locking::{ShardRecords, Unlocker},
     log_bytes::LogBytes,
 };

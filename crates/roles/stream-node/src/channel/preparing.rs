@@ -17,13 +17,10 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::{Channel, PERMIT_BYTES, sequencing::NewWrite};
 use crate::{
-    channel_state::{RowKeys, row_keys},
+    channel_state::{RowKeys, SMALL_WRITE_BYTES, row_keys},
     metrics,
     shard::write_bytes,
 };
-
-/// A write up to this size is prepared in less time than another thread takes to wake up for it.
-const SMALL_WRITE_BYTES: u64 = 32 << 10;
 
 /// A record that only lacks its timestamp.
 pub(super) struct PreparedRecord {

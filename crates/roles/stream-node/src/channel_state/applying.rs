@@ -18,6 +18,9 @@ use holdfast_wal::{
 use super::{ChannelState, KeptReceipt};
 use crate::shard::{Change, PartChange, Shard, write_bytes};
 
+/// A write up to this size is prepared or applied in less time than another thread takes to wake up for it.
+pub(crate) const SMALL_WRITE_BYTES: u64 = 32 << 10;
+
 /// The primary keys of the rows of each part of a record; `None` for a part without rows.
 pub(crate) type RowKeys = Vec<Option<PkList>>;
 
@@ -87,7 +90,7 @@ impl ChannelState {
         }
         let catalog = self.node.components.catalog.snapshot();
         let ids = self.node.segment_ids.take(wanted).await?;
-        self.compute(ids, move |state, ids| {
+        let work = self.with_ids(ids, move |state, ids| {
             records.into_iter().try_for_each(|(lsn, record)| {
                 let record = match record {
                     Decoded::Record(record) => record,
@@ -107,8 +110,8 @@ impl ChannelState {
                 let applied = state.apply_now(&catalog, lsn, record, keys, None, ids);
                 applied.map(drop)
             })
-        })
-        .await
+        });
+        pool.run(work).await?
     }
 
     /// Decodes the records, and advances the hybrid clock past their timestamps.
@@ -173,32 +176,35 @@ impl ChannelState {
             Record::Import(import) => import.parts.len(),
             Record::Truncate { .. } => 0,
         };
+        let is_small = matches!(&record, Record::Write(write)
+            if write.parts.iter().map(part_bytes).sum::<u64>() <= SMALL_WRITE_BYTES);
         let ids = self.node.segment_ids.take_waiting(wanted).await?;
-        self.compute(ids, move |state, ids| {
+        let work = self.with_ids(ids, move |state, ids| {
             let catalog = state.node.components.catalog.snapshot();
             state.observe(record.ts());
             state.note_request(lsn, &record);
             state.apply_now(&catalog, lsn, record, keys, memory, ids)
-        })
-        .await
+        });
+        let pool = &self.node.components.pool;
+        if is_small {
+            pool.run_short(work).await?
+        } else {
+            pool.run(work).await?
+        }
     }
 
-    /// Runs `work` on the CPU pool with ids for new segments.
-    async fn compute<T: Send + 'static>(
+    /// Makes a job that does `work` with ids for new segments, and gives back the unused ones.
+    fn with_ids<T: 'static>(
         self: &Arc<Self>,
         mut ids: Vec<SegmentId>,
-        work: impl FnOnce(&Self, &mut Vec<SegmentId>) -> Result<T, Failure> + Send + 'static,
-    ) -> Result<T, Failure> {
+        work: impl FnOnce(&Self, &mut Vec<SegmentId>) -> T + Send + 'static,
+    ) -> impl FnOnce() -> T + Send + 'static {
         let state = Arc::clone(self);
-        self.node
-            .components
-            .pool
-            .run(move || {
-                let done = work(&state, &mut ids);
-                state.node.segment_ids.give_back(ids);
-                done
-            })
-            .await?
+        move || {
+            let done = work(&state, &mut ids);
+            state.node.segment_ids.give_back(ids);
+            done
+        }
     }
 
     fn note_request(&self, lsn: Lsn, record: &Record) {

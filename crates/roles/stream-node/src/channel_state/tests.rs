@@ -5,9 +5,10 @@ use std::{
     thread,
 };
 
-use holdfast_types::{Lsn, ShardId};
+use holdfast_types::{Lsn, PkList, ShardId};
+use holdfast_wal::record::{Record, WritePart, WriteRecord};
 
-use super::{ChannelState, Loaded, requests::RETRY_LOG_BYTES};
+use super::{ChannelState, Loaded, SMALL_WRITE_BYTES, requests::RETRY_LOG_BYTES};
 use crate::{
     checkpoint::CheckpointPosition,
     shard::Shard,
@@ -40,6 +41,41 @@ async fn the_end_of_a_long_log_is_kept_for_repeated_requests() {
         let kept = n - state.not_needed_for_retries(Lsn(n)).0;
         assert!((n.min(fit - 1)..=fit).contains(&kept), "{kept} of {n}");
     }
+}
+
+#[tokio::test]
+async fn only_a_large_write_is_applied_on_the_cpu_pool() {
+    let dir = tempfile::tempdir().unwrap();
+    let state = state(&dir).await;
+    let collection = collection(&state.node, "c").await;
+    let components = &state.node.components;
+    let snapshot = components.catalog.snapshot();
+    let partition = snapshot.collection(collection).unwrap().partitions[0].id;
+    let jobs_for = async |lsn: u64, keys: u64| {
+        let write = Record::Write(WriteRecord {
+            ts: state.node.hlc.next(),
+            collection,
+            request: None,
+            parts: vec![WritePart {
+                shard: 0,
+                partition,
+                rows: None,
+                deletes: Some(PkList::from_iter(
+                    (0..keys.cast_signed()).map(holdfast_types::Pk::Int),
+                )),
+            }],
+            receipt: None,
+            dropped_namespace: None,
+        });
+        let before = components.pool.jobs_submitted();
+        state
+            .apply(Lsn(lsn), write, vec![None], None)
+            .await
+            .unwrap();
+        components.pool.jobs_submitted() - before
+    };
+    assert_eq!(jobs_for(1, SMALL_WRITE_BYTES).await, 1);
+    assert_eq!(jobs_for(2, 1).await, 0);
 }
 
 #[expect(
