@@ -3,11 +3,13 @@
 //!
 //! tonic's `Channel` has two drawbacks. Calls to a node that does not answer wait one after the
 //! other, each for a connect timeout. And if a call fails, it does not tell whether the call was
-//! sent.
+//! sent. hyper's client passes each call through three more tasks, and writes its headers, its
+//! message and its end separately. So the caller hands its whole request to `h2`, which writes once.
 
 use std::{
     fmt,
-    pin::Pin,
+    future::poll_fn,
+    pin::{Pin, pin},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -17,22 +19,19 @@ use std::{
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use h2::{RecvStream, client::SendRequest};
 use holdfast_runtime::blocking::run_in_place;
 use holdfast_tls::{Connector, Dialer};
-use http_body::{Frame, SizeHint};
-use hyper::{
-    body::Incoming,
-    client::conn::http2::{self, SendRequest},
-};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use http_body::Frame;
+use http_body_util::BodyExt;
 use tokio::{sync::Mutex, time::Instant};
-use tonic::{Status, body::Body};
+use tonic::body::Body;
 
 use crate::{
-    failure, large_calls,
-    limits::{
-        CONNECTION_WINDOW, FRAME_BYTES_MAX, KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT, STREAM_WINDOW,
-    },
+    failure,
+    keepalive::{Keepalive, UnansweredCall},
+    large_calls,
+    limits::{CALLS_MAX, CONNECTION_WINDOW, FRAME_BYTES_MAX, STREAM_WINDOW},
 };
 
 /// Maximum size of response headers, in bytes. It fits a fully percent-encoded failure message and
@@ -47,11 +46,15 @@ pub(crate) struct Connection {
 
 #[derive(Default)]
 struct State {
-    sender: Option<SendRequest<TrackedBody>>,
-    /// Counts connections, so that a broken one is discarded only once.
-    number: u64,
+    open: Option<OpenConnection>,
     /// Time and cause of the last failed attempt.
     last_failure: Option<(Instant, Arc<str>)>,
+}
+
+#[derive(Clone)]
+struct OpenConnection {
+    sender: SendRequest<Bytes>,
+    keepalive: Arc<Keepalive>,
 }
 
 /// Returns a placeholder origin for HTTP requests. The connection knows the real address.
@@ -62,6 +65,21 @@ pub(crate) fn origin() -> http::Uri {
 /// A transport error that left a call without an answer.
 #[derive(Debug)]
 pub(crate) struct ConnectionError(String);
+
+impl ConnectionError {
+    fn of(error: &impl fmt::Display) -> Self {
+        Self(error.to_string())
+    }
+
+    /// The error of a call that was sent.
+    fn of_call(call: &UnansweredCall, error: &h2::Error) -> Self {
+        if call.is_node_silent() {
+            Self::of(&"the connection was closed, because a ping timed out")
+        } else {
+            Self(format!("the connection broke: {error}"))
+        }
+    }
+}
 
 impl fmt::Display for ConnectionError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -80,96 +98,99 @@ impl Connection {
         })
     }
 
-    /// Returns the connection and its sequence number, connecting if needed. Callers that queue
-    /// behind a failing attempt share its error. So a call waits for at most two attempts: the one
-    /// in progress when it arrived, and one more.
-    async fn open(&self) -> Result<(SendRequest<TrackedBody>, u64), ConnectionError> {
+    /// Returns a connection that takes calls, connecting if needed. Callers that queue behind a
+    /// failing attempt share its error. So a call waits for at most two attempts: the one in progress
+    /// when it arrived, and one more.
+    async fn open(&self) -> Result<OpenConnection, ConnectionError> {
         let called_at = Instant::now();
         let mut state = self.state.lock().await;
-        if let Some(sender) = state.sender.as_ref().filter(|sender| !sender.is_closed()) {
-            return Ok((sender.clone(), state.number));
+        // A new clone of a sender does not wait. It fails if the connection is closed or closing.
+        if let Some(mut open) = state.open.clone()
+            && poll_fn(|cx| open.sender.poll_ready(cx)).await.is_ok()
+        {
+            return Ok(open);
         }
-        state.sender = None;
+        state.open = None;
         if let Some((at, why)) = &state.last_failure
             && *at >= called_at
         {
-            return Err(ConnectionError(why.to_string()));
+            return Err(ConnectionError::of(why));
         }
-        match connect(&self.dialer).await {
-            Ok(sender) => {
-                state.sender = Some(sender.clone());
-                state.number += 1;
+        match Box::pin(connect(&self.dialer)).await {
+            Ok(open) => {
+                state.open = Some(open.clone());
                 state.last_failure = None;
-                Ok((sender, state.number))
+                Ok(open)
             }
             Err(error) => {
-                let why = error.to_string();
-                state.last_failure = Some((Instant::now(), why.as_str().into()));
-                Err(ConnectionError(why))
+                state.last_failure = Some((Instant::now(), error.0.as_str().into()));
+                Err(error)
             }
         }
     }
 
-    /// Drops connection `number`, so that the next call reconnects. Does nothing if it was already
-    /// replaced.
-    async fn discard(&self, number: u64) {
-        let mut state = self.state.lock().await;
-        if state.number == number {
-            state.sender = None;
-        }
-    }
-
+    /// Makes a call, and sets `sent` before its message can reach the node.
     async fn send(
         &self,
-        request: http::Request<TrackedBody>,
-    ) -> Result<http::Response<Incoming>, ConnectionError> {
-        let (mut sender, number) = self.open().await?;
-        let mut error = match sender.try_send_request(request).await {
-            Ok(response) => return Ok(response),
-            Err(error) => error,
-        };
-        // The connection closed before it accepted the request. The node may have restarted, so try
-        // again on a new connection.
-        let Some(unsent) = error.take_message() else {
-            return Err(ConnectionError(error_chain(&error.into_error())));
-        };
-        self.discard(number).await;
-        let (mut sender, _) = self.open().await?;
-        let answer = sender.try_send_request(unsent).await;
-        answer.map_err(|error| ConnectionError(error_chain(error.error())))
+        request: http::Request<Body>,
+        sent: &AtomicBool,
+    ) -> Result<http::Response<AnswerBody>, ConnectionError> {
+        let is_large = large_calls::is_marked(&request);
+        let (head, body) = request.into_parts();
+        // The message is encoded when its body is read.
+        let mut encoding = pin!(body.collect());
+        let message = poll_fn(|cx| run_in_place(is_large, || encoding.as_mut().poll(cx))).await;
+        let message = message.map_err(|status| ConnectionError::of(&status))?;
+
+        let OpenConnection {
+            mut sender,
+            keepalive,
+        } = self.open().await?;
+        let call = keepalive.begin_call();
+        let broken = |error| ConnectionError::of_call(&call, &error);
+        let head = http::Request::from_parts(head, ());
+        let (answer, mut stream) = sender.send_request(head, false).map_err(broken)?;
+        sent.store(true, Ordering::Release);
+        // If the stream is closed already, the answer says why.
+        drop(stream.send_data(message.to_bytes(), true));
+        let answer = answer.await.map_err(broken)?;
+        call.heard();
+        Ok(answer.map(|stream| AnswerBody { stream, call }))
     }
 }
 
-async fn connect(
-    dialer: &Dialer,
-) -> Result<SendRequest<TrackedBody>, Box<dyn std::error::Error + Send + Sync>> {
-    let stream = dialer.connect().await?;
-    let (sender, connection) = http2::Builder::new(TokioExecutor::new())
-        .timer(TokioTimer::new())
-        .initial_stream_window_size(STREAM_WINDOW)
+async fn connect(dialer: &Dialer) -> Result<OpenConnection, ConnectionError> {
+    let stream = dialer
+        .connect()
+        .await
+        .map_err(|error| ConnectionError::of(&error))?;
+    let handshake = h2::client::Builder::new()
+        .initial_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
+        .initial_max_send_streams(CALLS_MAX as usize)
         .max_frame_size(FRAME_BYTES_MAX)
         .max_header_list_size(HEADERS_MAX)
-        .keep_alive_interval(KEEPALIVE_INTERVAL)
-        .keep_alive_timeout(KEEPALIVE_TIMEOUT)
-        .handshake(TokioIo::new(stream))
-        .await?;
+        .enable_push(false)
+        .handshake(stream);
+    let (sender, mut connection) = handshake
+        .await
+        .map_err(|error| ConnectionError::of(&error))?;
+    let pings = connection
+        .ping_pong()
+        .expect("nothing else has taken the pings");
+    let keepalive = Keepalive::new();
+    let watched = Arc::clone(&keepalive);
     // The task ends when all senders and answers are gone, or when the node stays silent. Its error
     // is ignored here, because each broken call gets it.
-    tokio::spawn(async move { drop(connection.await) });
-    Ok(sender)
-}
-
-/// The messages of an error and all its causes. In hyper, the outermost one alone is not
-/// informative.
-fn error_chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        text = format!("{text}: {cause}");
-        source = cause.source();
-    }
-    text
+    tokio::spawn(async move {
+        tokio::select! {
+            // After a pause of this process, the answer to a ping is read before its time is checked.
+            biased;
+            _ = connection => {}
+            () = watched.until_silent(pings) => {}
+        }
+    });
+    Ok(OpenConnection { sender, keepalive })
 }
 
 /// The connection for one call. Knows whether the call was sent.
@@ -196,9 +217,9 @@ impl CallConnection {
 }
 
 impl tower::Service<http::Request<Body>> for CallConnection {
-    type Response = http::Response<Incoming>;
+    type Response = http::Response<AnswerBody>;
     type Error = ConnectionError;
-    type Future = BoxFuture<'static, Result<http::Response<Incoming>, ConnectionError>>;
+    type Future = BoxFuture<'static, Result<http::Response<AnswerBody>, ConnectionError>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), ConnectionError>> {
         Poll::Ready(Ok(()))
@@ -206,43 +227,36 @@ impl tower::Service<http::Request<Body>> for CallConnection {
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         let Self { connection, sent } = self.clone();
-        let is_large = large_calls::is_marked(&request);
-        let request = request.map(|body| TrackedBody {
-            body,
-            sent,
-            is_large,
-        });
-        Box::pin(async move { connection.send(request).await })
+        Box::pin(async move { connection.send(request, &sent).await })
     }
 }
 
-/// A request body that records when the connection first reads from it.
-struct TrackedBody {
-    body: Body,
-    sent: Arc<AtomicBool>,
-    is_large: bool,
+/// The body of an answer. Dropping it cancels the call.
+pub(crate) struct AnswerBody {
+    stream: RecvStream,
+    call: UnansweredCall,
 }
 
-impl http_body::Body for TrackedBody {
+impl http_body::Body for AnswerBody {
     type Data = Bytes;
-    type Error = Status;
+    type Error = ConnectionError;
 
     fn poll_frame(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        // The message is encoded lazily.
-        let is_long = std::mem::take(&mut self.is_large);
-        let frame = ready!(run_in_place(is_long, || Pin::new(&mut self.body).poll_frame(context)));
-        self.sent.store(true, Ordering::Release);
-        Poll::Ready(frame)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
+    ) -> Poll<Option<Result<Frame<Bytes>, ConnectionError>>> {
+        let Self { stream, call } = self.get_mut();
+        let frame = match ready!(stream.poll_data(context)) {
+            Some(data) => Some(data.and_then(|data| {
+                call.heard();
+                stream.flow_control().release_capacity(data.len())?;
+                Ok(Frame::data(data))
+            })),
+            None => {
+                let trailers = ready!(stream.poll_trailers(context)).transpose();
+                trailers.map(|it| it.map(Frame::trailers))
+            }
+        };
+        Poll::Ready(frame.map(|it| it.map_err(|error| ConnectionError::of_call(call, &error))))
     }
 }

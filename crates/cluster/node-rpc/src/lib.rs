@@ -15,6 +15,7 @@
 //! | `catalog_sync`  | keeps the catalogs of caller and called node in step              |
 //! | `failure`       | failures as gRPC statuses                                         |
 //! | `connection`    | a connection that knows whether a call was sent                   |
+//! | `keepalive`     | notices that the node of a connection has gone silent             |
 //! | `large_calls`   | calls that take long to encode and decode                         |
 //! | `limits`        | settings that client and server share                             |
 //! | `testing`       | a list of all decoders, for fuzzing (feature `testing`)           |
@@ -30,6 +31,7 @@ mod codec;
 mod connection;
 mod failure;
 mod handshake;
+mod keepalive;
 mod large_calls;
 mod limits;
 
