@@ -15,7 +15,10 @@ use holdfast_keys::{KeyService, encrypt_new_server};
 use holdfast_members::{Member, MemberRole, Members};
 use holdfast_meta::{Catalog, Channels, MetaStore, claim_from};
 use holdfast_models::{LocalModels, ModelServers};
-use holdfast_node_api::{Coordinator, QueryNode, StreamNode, Worker, replica::Replicas};
+use holdfast_node_api::{
+    Coordinator, QueryNode, StreamNode, Worker,
+    replica::{LocalReplica, Replicas},
+};
 use holdfast_node_rpc::Services;
 use holdfast_process::http::Endpoints;
 use holdfast_proxy::Proxy;
@@ -72,7 +75,7 @@ pub(crate) struct Backends {
 pub(crate) struct Nodes {
     pub(crate) streams: Arc<dyn StreamNode>,
     pub(crate) queries: Arc<dyn QueryNode>,
-    pub(crate) replicas: Option<Arc<dyn Replicas>>,
+    pub(crate) replicas: Arc<dyn Replicas>,
     pub(crate) worker: Arc<dyn Worker>,
 }
 
@@ -273,7 +276,7 @@ impl Process<'_> {
                     )
                 }
             });
-            if let Some(follower) = services.stream_node.clone().filter(|_| is_replica) {
+            if let Some(follower) = services.stream_node.clone() {
                 service.set_fresh_rows(follower);
             }
             services.query_node = Some(service.clone());
@@ -360,6 +363,7 @@ impl Process<'_> {
                 coordinator: Arc::clone(&coordinator),
                 streams: Arc::clone(&nodes.streams),
                 queries: nodes.queries,
+                replicas: nodes.replicas,
                 models: model_servers(config, &components.store, &pool, &budget)?,
                 clock,
                 pool,
@@ -369,7 +373,6 @@ impl Process<'_> {
                 files: config.locations().import_files(&config.import),
             },
         )
-        .with_replicas(nodes.replicas)
         .with_other_proxies(cluster.map(Cluster::other_proxies))
         .with_sample_store(Arc::new(StoredSamples(Arc::clone(&components.store))))
         .with_keys(components.store.keys().clone())
@@ -496,10 +499,15 @@ impl Process<'_> {
 impl Nodes {
     /// Returns this process's own nodes, or `None` unless it runs every node role.
     fn local(services: &Services) -> Option<Self> {
+        let streams = services.stream_node.clone()?;
+        let queries = services.query_node.clone()?;
         Some(Self {
-            streams: services.stream_node.clone()?,
-            queries: services.query_node.clone()?,
-            replicas: None,
+            replicas: Arc::new(LocalReplica {
+                streams: Arc::clone(&streams),
+                queries: Arc::clone(&queries),
+            }),
+            streams,
+            queries,
             worker: services.worker.clone()?,
         })
     }

@@ -185,6 +185,27 @@ def test_pages_by_offset_repeat_no_row_and_show_what_an_earlier_page_has_missed(
     assert on_any_page > recalls(pages[0], l2(queries)).mean()
 
 
+def test_pages_by_offset_skip_no_row_when_rows_change_or_another_filter_is_paged(client, name):
+    client.create_collection(name, 2, vector_field_name="v", metric_type="L2", consistency_level="Strong")
+
+    def insert(keys):
+        client.insert(name, [{"id": key, "v": [key, 0]} for key in keys])
+
+    def page(number, least=0):
+        options = {"filter": "id >= {least}", "filter_params": {"least": least}}
+        return client.search(name, [[0, 0]], limit=3, offset=3 * number, **options)[0].ids
+
+    insert(range(10, 30))
+    assert (page(0), page(0, least=13)) == ([10, 11, 12], [13, 14, 15])
+    assert (page(1), page(1, least=13)) == ([13, 14, 15], [16, 17, 18])
+    client.delete(name, ids=[10, 14])
+    assert page(2) == [16, 17, 18]
+    insert([1, 2])
+    assert page(3) == [1, 2, 19]
+    # A client that begins again also gets the rows that the new ones have pushed down.
+    assert [page(number) for number in (0, 1, 3, 2)] == [[1, 2, 11], [12, 13, 15], [19, 20, 21], [16, 17, 18]]
+
+
 def test_the_pages_of_an_iterator_have_the_nearest_rows_that_pass(client, name):
     fill(client, name, ROWS, "HNSW", efConstruction=64)
     found = 0

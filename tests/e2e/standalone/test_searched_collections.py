@@ -51,7 +51,7 @@ def recall(client, queries, rows):
     return np.mean([np.isin(true, hits.ids) for hits, true in zip(search(client, queries), best, strict=True)])
 
 
-def test_pages_fit_together_although_blocks_arrive_in_between(start_server):
+def test_pages_fit_together_although_blocks_arrive_or_go_in_between(start_server):
     server = start_server()
     client = fill(server, 20_000)
     assert server.metric("holdfast_runtime_memory_lent_bytes") == 0
@@ -69,8 +69,14 @@ def test_pages_fit_together_although_blocks_arrive_in_between(start_server):
     assert {len({key for page in pages for key in page[query].ids}) for query in range(len(queries))} == {40}
     assert recall(client, QUERIES[:200], ROWS[:20_000]) >= 0.97
 
+    queries = ROWS[160:240] + ROWS[240:320]
+    pages = [search(client, queries, recall=0.5)]
     client.release_collection("c")
     wait_until("the blocks are freed", lambda: server.metric("holdfast_runtime_memory_lent_bytes") == 0, TIMEOUT)
+    client.load_collection("c")
+    assert walks(client) == [WITHOUT_BLOCKS]
+    pages += [search(client, queries, offset, recall=0.5) for offset in (10, 20)]
+    assert {len({key for page in pages for key in page[query].ids}) for query in range(len(queries))} == {30}
 
 
 def test_a_shard_that_rests_and_is_searched_gets_one_denser_graph(start_server):

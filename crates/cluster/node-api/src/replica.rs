@@ -1,14 +1,19 @@
 //! Reads that one replica answers without the stream-nodes (docs/internals/reads-on-replicas.md).
 
+use std::sync::Arc;
+
 use arrow_array::RecordBatch;
 use async_trait::async_trait;
 pub use holdfast_proto::internal::node::{
     ListSegmentsRequest, ListedSegment, ReplicaInfo, SegmentList,
 };
-use holdfast_segment::{Holder, merge_fetched};
+use holdfast_segment::{Holder, merge_fetched, merge_hit_lists};
 use holdfast_types::{CollectionId, Failure, FieldId};
 
-use crate::read::{Guarantee, HitLists, NodeFetch, NodeSearch, ReadPoint};
+use crate::{
+    QueryNode, StreamNode,
+    read::{Guarantee, HitLists, NodeFetch, NodeSearch, ReadPoint},
+};
 
 /// A request for one replica to search a whole view.
 #[derive(Clone, Debug)]
@@ -34,8 +39,7 @@ pub struct ReplicaHits {
     pub other_searches: u32,
 }
 
-/// Read paths with which a cluster's proxy makes fewer remote calls: shared read points, and
-/// searches on a single replica.
+/// The path of a proxy's reads: their points in time, and searches of both fresh and flushed rows.
 #[async_trait]
 pub trait Replicas: Send + Sync {
     /// Returns a read point that satisfies `guarantee`, and that other reads may share. It includes
@@ -61,6 +65,59 @@ pub trait Replicas: Send + Sync {
         &self,
         request: ReplicaSearch,
     ) -> Result<(HitLists, Option<RecordBatch>), Failure>;
+}
+
+/// The nodes of a standalone server, which are its only replica.
+pub struct LocalReplica {
+    /// The owner of all channels.
+    pub streams: Arc<dyn StreamNode>,
+    /// The server of all segments.
+    pub queries: Arc<dyn QueryNode>,
+}
+
+#[async_trait]
+impl Replicas for LocalReplica {
+    async fn read_point(
+        &self,
+        collection: CollectionId,
+        guarantee: Guarantee,
+    ) -> Result<ReadPoint, Failure> {
+        self.streams.read_point(collection.into(), guarantee).await
+    }
+
+    /// No point is cached, because a new one costs no remote call.
+    fn forget_points(&self, _: CollectionId) {}
+
+    async fn search(
+        &self,
+        request: ReplicaSearch,
+    ) -> Result<(HitLists, Option<RecordBatch>), Failure> {
+        let of_fresh_rows = request.with_fresh.then(|| request.search.clone());
+        let found = self.queries.search_replica(request).await?;
+        match of_fresh_rows {
+            Some(search) if !found.has_fresh => {
+                let hits = found.with_fresh_rows(&*self.streams, search).await?;
+                Ok((hits, None))
+            }
+            _ => Ok((found.hits, found.fields)),
+        }
+    }
+}
+
+impl ReplicaHits {
+    /// Completes the hits of a replica that has left the fresh rows of `search` to the stream-nodes.
+    ///
+    /// # Errors
+    /// As [`crate::Reader::search`].
+    pub async fn with_fresh_rows(
+        self,
+        streams: &dyn StreamNode,
+        search: NodeSearch,
+    ) -> Result<HitLists, Failure> {
+        let spec = Arc::clone(&search.spec);
+        let fresh = streams.search(search).await?;
+        Ok(merge_hit_lists(vec![fresh, self.hits], &spec))
+    }
 }
 
 impl NodeFetch {

@@ -86,7 +86,7 @@ impl Cluster {
         let replicas = ReplicaRouter::new(streams, queries.clone());
         Nodes {
             streams: replicas.streams(),
-            replicas: Some(Arc::new(replicas)),
+            replicas: Arc::new(replicas),
             queries: Arc::new(queries),
             worker: Arc::new(WorkerRouter::new(members(), reach())),
         }

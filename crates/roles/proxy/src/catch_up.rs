@@ -40,7 +40,7 @@ pub(crate) struct GivenUp(Mutex<Option<Instant>>);
 
 /// Waits for the definitions, or the users and roles, that a call answers from.
 pub(crate) async fn before(proxy: &Proxy, call: &str, request: &dyn AnyRequest) {
-    if proxy.replicas.is_none() {
+    if !proxy.is_in_cluster() {
         return;
     }
     match request.kind().0 {

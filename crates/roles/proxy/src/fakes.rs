@@ -92,6 +92,10 @@ pub(crate) async fn proxy_of(node: &str) -> (Proxy, FakeComponents) {
         coordinator: fake::coordinator(Arc::new(parts.clone())),
         streams: fake::stream_node(Arc::new(parts.clone())),
         queries: fake::query_node(Arc::new(parts.clone())),
+        replicas: Arc::new(holdfast_node_api::replica::LocalReplica {
+            streams: fake::stream_node(Arc::new(parts.clone())),
+            queries: fake::query_node(Arc::new(parts.clone())),
+        }),
         clock: Arc::new(ManualClock::new(NOW_MS)),
         pool: CpuPool::new(1).unwrap(),
         budget: MemoryBudget::new(1 << 30),

@@ -85,7 +85,7 @@ pub use imports::ListWorkers;
 pub use metered::PublicServer;
 pub use model_change::is_backfill;
 pub use options::Options;
-pub use read::recall::{ListProxies, SampleStore};
+pub use read::{pages::ListProxies, recall::SampleStore};
 pub use service::{Components, Proxy};
 pub use session::SERVER_VERSION;
 pub use slow::SlowRequest;

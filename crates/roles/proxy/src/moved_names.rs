@@ -50,7 +50,7 @@ impl Original {
         bytes: &Bytes,
         decode: DecodeRequest,
     ) -> Option<Self> {
-        let may_lag = || proxy.replicas.is_some() || proxy.snapshot().topology().is_some();
+        let may_lag = || proxy.is_in_cluster() || proxy.snapshot().topology().is_some();
         let is_restarted = READS.contains(&call) || (OTHER_CALLS.contains(&call) && may_lag());
         is_restarted.then(|| Self {
             bytes: bytes.clone(),

@@ -62,7 +62,7 @@ pub(crate) mod model;
 pub(crate) mod nearest;
 mod order_by;
 pub(crate) mod output;
-mod pages;
+pub(crate) mod pages;
 pub(crate) mod plan;
 pub(crate) mod plan_cache;
 mod prefetch;

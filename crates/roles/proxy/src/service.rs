@@ -32,10 +32,11 @@ use crate::{
     model_waits::ModelWaits,
     options::Options,
     read::{
+        pages::{ListProxies, ShownPages},
         plan_cache::PlanCache,
         protect::ProtectedTimestamps,
         read_ahead::ReadAhead,
-        recall::{ListProxies, RecallMonitor, SampleStore},
+        recall::{RecallMonitor, SampleStore},
     },
     slow::SlowLog,
 };
@@ -53,6 +54,8 @@ pub struct Components {
     pub streams: Arc<dyn StreamNode>,
     /// Handles reads of flushed rows.
     pub queries: Arc<dyn QueryNode>,
+    /// Gives reads their points in time, and handles searches.
+    pub replicas: Arc<dyn Replicas>,
     /// The source of time.
     pub clock: Arc<dyn Clock>,
     /// The thread pool for CPU work.
@@ -78,9 +81,7 @@ pub struct Proxy {
     pub(crate) coordinator: Arc<dyn Coordinator>,
     pub(crate) streams: Arc<dyn StreamNode>,
     pub(crate) queries: Arc<dyn QueryNode>,
-    /// Routes reads to replicas. `None` in a standalone server, where a call to a node costs
-    /// nothing.
-    pub(crate) replicas: Option<Arc<dyn Replicas>>,
+    pub(crate) replicas: Arc<dyn Replicas>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) pool: Arc<CpuPool>,
     pub(crate) budget: Arc<MemoryBudget>,
@@ -105,6 +106,7 @@ pub struct Proxy {
     pub(crate) calls: Arc<Calls>,
     pub(crate) plans: Arc<PlanCache>,
     pub(crate) recall: Arc<RecallMonitor>,
+    pub(crate) shown_pages: Arc<ShownPages>,
     /// `None` if the samples of live recall are not kept.
     pub(crate) sample_store: Option<Arc<dyn SampleStore>>,
     /// `None` in a standalone server.
@@ -129,6 +131,7 @@ impl Proxy {
             coordinator,
             streams,
             queries,
+            replicas,
             clock,
             pool,
             budget,
@@ -154,6 +157,7 @@ impl Proxy {
             coordinator,
             streams,
             queries,
+            replicas,
             clock,
             pool,
             budget,
@@ -166,7 +170,6 @@ impl Proxy {
             window_min: Duration::ZERO,
             keys: Keys::default(),
             space: None,
-            replicas: None,
             sites: None,
             running: Arc::default(),
             given_up: Arc::default(),
@@ -176,6 +179,7 @@ impl Proxy {
             calls: Arc::default(),
             plans: Arc::default(),
             recall: Arc::default(),
+            shown_pages: Arc::default(),
             sample_store: None,
             other_proxies: None,
             slow: Arc::default(),
@@ -218,12 +222,6 @@ impl Proxy {
         Self { space, ..self }
     }
 
-    /// Sets how reads reach the replicas of a cluster.
-    #[must_use]
-    pub fn with_replicas(self, replicas: Option<Arc<dyn Replicas>>) -> Self {
-        Self { replicas, ..self }
-    }
-
     /// Sets where the samples of live recall are kept.
     #[must_use]
     pub fn with_sample_store(mut self, store: Arc<dyn SampleStore>) -> Self {
@@ -231,7 +229,7 @@ impl Proxy {
         self
     }
 
-    /// Sets the proxies that may have answered the first page of a search.
+    /// Sets the proxies that may have answered earlier pages of a search.
     #[must_use]
     pub fn with_other_proxies(mut self, others: Option<ListProxies>) -> Self {
         self.other_proxies = others;
@@ -240,9 +238,7 @@ impl Proxy {
 
     /// Makes the next read of a collection see all that was written until now, through any process.
     pub fn forget_points(&self, collection: CollectionId) {
-        if let Some(replicas) = &self.replicas {
-            replicas.forget_points(collection);
-        }
+        self.replicas.forget_points(collection);
     }
 
     /// The public service, with its limits on messages and memory.
@@ -272,6 +268,11 @@ impl Proxy {
     /// Name of this process in its cluster; empty for a standalone server.
     pub(crate) fn node(&self) -> &str {
         &self.node
+    }
+
+    /// Whether there may be other proxies, and catalogs that are ahead of this process's.
+    pub(crate) fn is_in_cluster(&self) -> bool {
+        !self.node.is_empty()
     }
 
     /// The deployment mode that clients see: `STANDALONE` or `DISTRIBUTED`.

@@ -40,6 +40,12 @@ impl Node {
         at_least: ManifestVersion,
     ) -> Result<ManifestVersion, Failure> {
         let newest = || shard.newest().map_or(ManifestVersion(0), |v| v.version);
+        if matches!(*shard.phase.borrow(), Phase::Serving) {
+            let served = newest();
+            if served >= at_least {
+                return Ok(served);
+            }
+        }
         let mut phase = shard.phase.subscribe();
         // `phase` is sent again with every new version.
         let ready = async {
@@ -63,7 +69,7 @@ impl Node {
                 )
             }
         });
-        match ready.await? {
+        match Box::pin(ready).await? {
             Ok(phase) => match phase {
                 Phase::Failed(failure) => Err(failure),
                 Phase::Loading | Phase::Serving => Ok(newest()),
@@ -76,6 +82,9 @@ impl Node {
     }
 
     pub(crate) async fn wait_for_log(&self, shard: &ServedShard, lsn: Lsn) -> Result<(), Failure> {
+        if shard.applied.upto() >= Some(lsn) {
+            return Ok(());
+        }
         let reached = self.with_timeout(shard.applied.wait_for(lsn), || {
             let applied = shard.applied.upto().unwrap_or(Lsn(0));
             format!(
@@ -84,7 +93,7 @@ impl Node {
                 shard.id
             )
         });
-        reached.await
+        Box::pin(reached).await
     }
 
     /// Waits for at most the time that a read may take. Long before that a line is logged, because

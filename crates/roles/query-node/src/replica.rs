@@ -39,20 +39,27 @@ impl QueryNodeService {
         search.view.allows_standby = true;
         let running = Arc::clone(&self.0.replica.searches);
         let follower = self.0.replica.fresh.get();
-        let fresh = async {
-            let Some(follower) = follower.filter(|_| with_fresh) else {
-                return Ok(None);
-            };
-            // Errors can be ignored here: if the request is invalid, the owner reports that too.
-            let found = follower.search(search.clone()).await.inspect_err(|error| {
-                tracing::debug!(%error, "leaving the fresh rows of a search to the stream-nodes");
-            });
-            Ok(found.ok())
+        let (hits, has_fresh) = match follower.filter(|_| with_fresh) {
+            None => (self.search(search.clone()).await?, false),
+            Some(follower) => {
+                let fresh = async {
+                    // Errors can be ignored here: if the request is invalid, the owner reports that too.
+                    let found = follower.search(search.clone()).await.inspect_err(|error| {
+                        tracing::debug!(%error, "leaving the fresh rows of a search to the stream-nodes");
+                    });
+                    Ok(found.ok())
+                };
+                match tokio::try_join!(fresh, self.search(search.clone()))? {
+                    (Some(fresh), flushed) => {
+                        (merge_hit_lists(vec![fresh, flushed], &search.spec), true)
+                    }
+                    (None, flushed) => (flushed, false),
+                }
+            }
         };
-        let (fresh, flushed) = tokio::try_join!(fresh, self.search(search.clone()))?;
         let mut found = ReplicaHits {
-            has_fresh: fresh.is_some(),
-            hits: merge_hit_lists(fresh.into_iter().chain([flushed]).collect(), &search.spec),
+            hits,
+            has_fresh,
             fields: None,
             other_searches: u32::try_from(Arc::strong_count(&running) - 2).unwrap_or(u32::MAX),
         };

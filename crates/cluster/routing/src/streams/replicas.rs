@@ -103,8 +103,8 @@ impl Replicas for ReplicaRouter {
                 if let Some(address) = asked {
                     standbys.set_lagging(&meta.shards, &address, Instant::now());
                 }
-                let fresh = streams.search(search.clone()).await?;
-                return Ok((merge_hit_lists(vec![fresh, found.hits], &search.spec), None));
+                let hits = found.with_fresh_rows(&**streams, request.search).await?;
+                return Ok((hits, None));
             }
         }
         Ok((found.hits, found.fields))

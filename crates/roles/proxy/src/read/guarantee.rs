@@ -8,7 +8,7 @@ use crate::{Proxy, metrics};
 
 /// Bounded staleness: how far reads may lag behind writes.
 const BOUNDED_LAG_MS: u64 = 5_000;
-/// In a cluster the bound is rounded up to a multiple of this, so that reads can share a point.
+/// The bound is rounded up to a multiple of this, so that reads in a cluster can share a point.
 const BOUND_STEP_MS: u64 = 500;
 
 /// Consistency levels as the public API numbers them.
@@ -44,7 +44,7 @@ pub(crate) fn guarantee(
 ) -> Result<Guarantee, Failure> {
     let is_followed = |channel: &ChannelId| !proxy.snapshot().is_home(*channel);
     let mut now_ms = proxy.clock.unix_ms();
-    if proxy.replicas.is_some() && !meta.shards.first().is_some_and(is_followed) {
+    if !meta.shards.first().is_some_and(is_followed) {
         now_ms = now_ms.next_multiple_of(BOUND_STEP_MS);
     }
     let guarantee = guarantee_at(now_ms, meta.consistency, requested)?;
@@ -59,7 +59,7 @@ pub(crate) fn guarantee(
     if level == level::SESSION
         && may_miss_writes
         && matches!(guarantee, Guarantee::AtLeast(_))
-        && (proxy.replicas.is_some() || meta.shards.first().is_some_and(is_followed))
+        && (proxy.is_in_cluster() || meta.shards.first().is_some_and(is_followed))
     {
         return Ok(Guarantee::Strong);
     }

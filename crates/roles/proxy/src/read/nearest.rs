@@ -133,11 +133,10 @@ impl Compared {
         let found = match Class::of(view, &spec).filter(|_| self.is_watched) {
             None => nearest(proxy, view, Arc::new(spec), self.ignore_growing).await?,
             Some(class) => {
-                let watched = if self.page == PageSearch::RepeatedFirst {
-                    Box::pin(recall::repeat_first_page(proxy, view, class, &spec)).await?
-                } else {
-                    recall::search(proxy, view, class, &spec).await?
-                };
+                if self.page == PageSearch::RepeatedFirst {
+                    Box::pin(recall::load_samples(proxy, view, class)).await;
+                }
+                let watched = recall::search(proxy, view, class, &spec).await?;
                 if let Some((explained, effort)) =
                     self.explained_effort.as_ref().zip(watched.effort)
                 {

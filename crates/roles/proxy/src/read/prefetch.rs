@@ -1,4 +1,4 @@
-//! Output fields that arrive with the hits, which saves a search in a cluster its second round trip.
+//! Output fields that arrive with the hits, which saves a search its second call to the nodes.
 
 use std::sync::Arc;
 
@@ -24,15 +24,9 @@ pub(super) struct Prefetch {
 }
 
 impl View {
-    /// Returns a view that fetches output fields together with the hits. `None` outside a cluster,
-    /// if the output may be too large, or if the proxy still reorders or skips the nodes' hits.
-    pub(super) fn prefetching(
-        &self,
-        proxy: &Proxy,
-        search: &Search,
-        output: &Output,
-    ) -> Option<Self> {
-        proxy.replicas.as_ref()?;
+    /// Returns a view that fetches output fields together with the hits. `None` if the output may
+    /// be too large, or if the proxy still reorders or skips the nodes' hits.
+    pub(super) fn prefetching(&self, search: &Search, output: &Output) -> Option<Self> {
         let plan = &search.plan;
         let keeps_hits = plan.offset == 0
             && plan.iterator.is_none()
@@ -52,6 +46,13 @@ impl View {
             }));
             view
         })
+    }
+
+    /// A copy of the view that prefetches nothing, for a search whose hits may not be returned.
+    pub(super) fn without_fields(&self) -> Self {
+        let mut view = self.clone();
+        view.prefetch = None;
+        view
     }
 }
 

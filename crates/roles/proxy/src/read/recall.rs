@@ -13,7 +13,6 @@
 //! | `state`      | fits, loads and saves a class in the background                  |
 //! | `stored`     | samples as bytes                                                 |
 //! | `measured`   | the mean recall of samples, as metrics                           |
-//! | `recent`     | the efforts of recent queries, for their later pages             |
 
 mod budget;
 mod class;
@@ -21,7 +20,6 @@ mod controller;
 mod curve;
 mod measured;
 mod model;
-mod recent;
 mod sampling;
 mod state;
 mod stored;
@@ -41,16 +39,16 @@ use holdfast_types::Failure;
 use parking_lot::RwLock;
 
 pub(super) use self::class::Class;
+pub use self::stored::SampleStore;
+pub(super) use self::traits::{hash_of_hit, hash_of_vector};
 use self::{
     class::{Effort, Labels},
     controller::Answer,
     model::Model,
-    recent::{FirstPage, Recent},
     sampling::{Chosen, Sampler},
     state::ClassState,
     traits::Centre,
 };
-pub use self::{recent::ListProxies, stored::SampleStore};
 use super::{
     nearest::nearest,
     search::{self, Search},
@@ -68,7 +66,6 @@ const CLASSES_MAX: usize = 4_096;
 pub(crate) struct RecallMonitor {
     classes: RwLock<BTreeMap<Class, Arc<ClassState>>>,
     sampler: Sampler,
-    recent: Arc<Recent>,
 }
 
 impl RecallMonitor {
@@ -124,15 +121,18 @@ pub(super) async fn search(
     } else {
         model.start().max(Effort::default())
     };
+    // Some queries of a batch are usually searched again, so its fields are fetched afterwards.
+    let without_fields =
+        (spec.queries.len() > 1 && model.has_cells()).then(|| view.without_fields());
+    let view = without_fields.as_ref().unwrap_or(view);
     let mut first = spec.clone();
     if !class.labels.is_fixed {
         first.params = class.params_at(start, spec.params, spec.top_k);
     }
     let mut found = nearest(proxy, view, Arc::new(first), false).await?;
     let mut efforts = vec![start; found.len()];
-    let hashes = recent::hashes(&class, spec);
     if is_measured(spec) {
-        let answers = judge(&model, centre.as_deref(), spec, &hashes, &found);
+        let answers = judge(&model, centre.as_deref(), &class, spec, &found);
         efforts = answers.iter().map(|it| it.verdict.effort).collect();
         let harder = efforts.iter().copied().enumerate();
         let mut harder: Vec<_> = harder.filter(|it| it.1 != start).collect();
@@ -143,14 +143,6 @@ pub(super) async fn search(
         }
         sample(proxy, view, &state, spec, answers, &found, started);
     }
-    if class.has_traits() {
-        let pages = (0..found.len()).map(|at| FirstPage {
-            query: hashes[at],
-            effort: efforts[at],
-            rows: recent::hash_of_rows(&found[at]),
-        });
-        proxy.recall.recent.add(Vec::from_iter(pages), started);
-    }
     let highest = efforts.iter().max().filter(|_| !class.labels.is_fixed);
     Ok(Watched {
         found,
@@ -158,66 +150,13 @@ pub(super) async fn search(
     })
 }
 
-/// Repeats the search for a first page. Each list has every row that a recent first page of its query has
-/// shown, at any proxy, so it may be longer than a page.
-pub(super) async fn repeat_first_page(
-    proxy: &Proxy,
-    view: &View,
-    class: Class,
-    spec: &SearchSpec,
-) -> Result<Watched, Failure> {
-    if !class.has_traits() {
-        return search(proxy, view, class, spec).await;
+/// Waits for the stored samples of a class, which give its queries the efforts that they had before a
+/// restart.
+pub(super) async fn load_samples(proxy: &Proxy, view: &View, class: Class) {
+    if class.has_traits() {
+        let state = proxy.recall.state(class, proxy.clock.monotonic());
+        state.load(proxy, &view.meta).await;
     }
-    let hashes = recent::hashes(&class, spec);
-    let known = recent::find_everywhere(proxy, &hashes).await;
-    let now = proxy.clock.monotonic();
-    // The pages that follow must leave out the same rows.
-    proxy.recall.recent.add(known.iter().copied(), now);
-    let mut repeated = Vec::new();
-    let mut unknown = Vec::new();
-    for (at, &hash) in hashes.iter().enumerate() {
-        let before = repeated.len();
-        repeated.extend(FirstPage::all_of(hash, &known).map(|it| (at, it.effort)));
-        if repeated.len() == before {
-            unknown.push(at);
-        }
-    }
-    repeated.dedup();
-    let highest = repeated.iter().map(|it| it.1).max();
-    let mut effort = highest.map(|it| it.level().exp2());
-    let mut lists = search_with(proxy, view, class, spec, &mut repeated).await?;
-    // A page with other rows may be from before a node had derived the blocks of its graphs.
-    let differs = |&(&(at, effort), (_, hits)): &(&(usize, Effort), &(usize, Vec<Hit>))| {
-        let same = [recent::hash_of_rows(hits), FirstPage::UNKNOWN_ROWS];
-        FirstPage::all_of(hashes[at], &known)
-            .any(|it| it.effort == effort && !same.contains(&it.rows))
-    };
-    let mut differing = Vec::from_iter(repeated.iter().zip(&lists).filter(differs).map(|it| *it.0));
-    if !differing.is_empty() {
-        let mut without_blocks = spec.clone();
-        without_blocks.params.is_repeatable = true;
-        lists.extend(search_with(proxy, view, class, &without_blocks, &mut differing).await?);
-    }
-    if !unknown.is_empty() {
-        // The proxy that answered may have been restarted. Its stored samples give the same effort.
-        proxy.recall.state(class, now).load(proxy, &view.meta).await;
-        let anew = search(proxy, view, class, &part_of(spec, &unknown, spec.params)).await?;
-        effort = effort.into_iter().chain(anew.effort).reduce(f32::max);
-        lists.extend(unknown.into_iter().zip(anew.found));
-    }
-    let mut found: HitLists = vec![Vec::new(); hashes.len()];
-    for (at, hits) in lists {
-        append_new(&mut found[at], hits);
-    }
-    Ok(Watched { found, effort })
-}
-
-/// Appends the `hits` that are not in `list` yet.
-pub(super) fn append_new(list: &mut Vec<Hit>, mut hits: Vec<Hit>) {
-    let known: HashSet<_> = list.iter().map(Hit::identity).collect();
-    hits.retain(|hit| !known.contains(&hit.identity()));
-    list.append(&mut hits);
 }
 
 /// Whether samples are taken from such a search. Others get at least the calibrated effort.
@@ -229,26 +168,26 @@ fn is_measured(spec: &SearchSpec) -> bool {
 fn judge(
     model: &Model,
     centre: Option<&Centre>,
+    class: &Class,
     spec: &SearchSpec,
-    hashes: &[u64],
     found: &HitLists,
 ) -> Vec<Answer> {
     // A client that tries another `ef` or `nprobe` asks new questions.
     let fixed = spec.params.ef.or(spec.params.nprobe).unwrap_or(0);
-    let answer = |((query, &hash), hits): ((_, &u64), &Vec<Hit>)| {
+    let seed = class.stable_hash().wrapping_add(spec.top_k as u64);
+    let answer = |(query, hits): (_, &Vec<Hit>)| {
         let sealed = hits.iter().rfind(|hit| hit.row.holder == Holder::QueryNode);
         let segment = sealed.map(|hit| hit.row.segment.0);
         let traits = centre.and_then(|it| it.traits(spec.metric, query, hits));
         Answer {
-            query: hash,
+            query: hash_of_vector(query, seed),
             key: traits::fingerprint(hits) ^ segment.unwrap_or(0) as u32 ^ (fixed << 16) as u32,
             traits,
             segment,
             verdict: model.judge(traits.as_ref()),
         }
     };
-    let queries = spec.queries.iter().zip(hashes);
-    queries.zip(found).map(answer).collect()
+    spec.queries.iter().zip(found).map(answer).collect()
 }
 
 /// Shows the answers of a search to its controller, and hands the queries that it chooses to the sampler.
@@ -332,19 +271,12 @@ pub(super) async fn calculate(
     exact.plan.params.exact = true;
     exact.plan.params.drop_ratio_search = 0.0;
     exact.plan.explain = None;
-    let best = search::hits(proxy, &without_fields(view), &exact).await?;
+    let best = search::hits(proxy, &view.without_fields(), &exact).await?;
     Ok(found
         .iter()
         .zip(&best)
         .map(|(found, best)| recall_of(found, best))
         .collect())
-}
-
-/// A copy of the view that prefetches no output fields, for a search whose hits are not returned.
-fn without_fields(view: &View) -> View {
-    let mut view = view.clone();
-    view.prefetch = None;
-    view
 }
 
 /// The share of `best` that was found. Another row with the same distance is as good.

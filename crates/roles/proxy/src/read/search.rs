@@ -61,6 +61,10 @@ use crate::{
 pub(crate) struct Search {
     pub(crate) plan: SearchPlan,
     pub(crate) filter: Option<Arc<Predicate>>,
+    /// Tells the pages of this filter from those of others.
+    pub(crate) filter_hash: u64,
+    /// The time of a search of the past; 0 for none.
+    pub(crate) travel_timestamp: u64,
     pub(crate) input: Input,
     pub(crate) boosts: Option<Arc<Boosts>>,
     /// The chain of the stage L0, which changes the scores of the nearest rows.
@@ -162,6 +166,7 @@ async fn search_once(
         }
     }
     let mut search = parse(&proxy.plans, &meta, request, &mut memory)?;
+    search.travel_timestamp = travel_timestamp;
     proxy
         .admission
         .limiter
@@ -203,10 +208,14 @@ pub(crate) fn parse(
         ));
     }
     let (Functions { rerank, boosts }, rescoring) = functions(meta, &request, memory)?;
-    let Planned { plan, filter, .. } =
-        plans.get_or_plan(meta, &mut request, |request, similar| {
-            plan(meta, request, similar, memory)
-        })?;
+    let Planned {
+        plan,
+        filter,
+        filter_hash,
+        ..
+    } = plans.get_or_plan(meta, &mut request, |request, similar| {
+        plan(meta, request, similar, memory)
+    })?;
     let is_ranked = rerank.is_some() || boosts.is_some() || rescoring.is_some();
     if is_ranked && plan.is_iterator {
         return Err(Failure::new(
@@ -263,6 +272,8 @@ pub(crate) fn parse(
     let mut search = Search {
         plan,
         filter,
+        filter_hash,
+        travel_timestamp: 0,
         input,
         boosts: boosts.map(Arc::new),
         rescoring,
@@ -305,10 +316,16 @@ pub(super) fn plan(
         }
     };
     let templates = std::mem::take(&mut request.expr_template_values);
+    let filter_hash = pages::hash_of_filter(&request.dsl, &templates, &zone);
     let filter = filter::parse(&request.dsl, templates, meta, &zone, memory)?;
     vector_arrays::check_filter(&plan, filter.as_deref())?;
     isolation::check(meta, filter.as_deref())?;
-    Ok(Planned { plan, zone, filter })
+    Ok(Planned {
+        plan,
+        zone,
+        filter,
+        filter_hash,
+    })
 }
 
 /// The functions that rank the hits of a search, and its chain of the stage L0.
@@ -366,20 +383,28 @@ async fn run(
     if search.plan.is_iterator {
         Box::pin(protect(proxy, view.meta.id, view.ts)).await;
     }
-    let prefetching = view.prefetching(proxy, search, output);
+    let prefetching = view.prefetching(search, output);
     let view = prefetching.as_ref().unwrap_or(view);
-    let found = if pages::is_later_page(search) {
-        Box::pin(pages::hits(proxy, view, search)).await?
-    } else if let Some(key) = IteratorKey::of(view, search) {
-        Box::pin(read_ahead::hits(proxy, view, search, key)).await?
+    let page_number = pages::number(search);
+    // The hits begin with `offset` rows that are not returned.
+    let (found, offset, recalls) = if let Some(number @ 1..) = page_number {
+        let (found, recalls) = Box::pin(pages::later(proxy, view, search, number)).await?;
+        (found, 0, recalls)
     } else {
-        hits(proxy, view, search).await?
+        let found = match IteratorKey::of(view, search) {
+            Some(key) => Box::pin(read_ahead::hits(proxy, view, search, key)).await?,
+            None => hits(proxy, view, search).await?,
+        };
+        let recalls = if search.plan.shows_recall {
+            Box::pin(recall::calculate(proxy, view, search, &found)).await?
+        } else {
+            Vec::new()
+        };
+        (found, search.plan.offset, recalls)
     };
-    let recalls = if search.plan.shows_recall {
-        Box::pin(recall::calculate(proxy, view, search, &found)).await?
-    } else {
-        Vec::new()
-    };
+    if let Some(number) = page_number {
+        pages::remember(proxy, view, search, number, &found);
+    }
     if let Some(aggregation) = &search.aggregation {
         let results = buckets::answer(aggregation, proxy, view, found, (&search.plan, output));
         return Ok((Box::pin(results).await?.with_recalls(recalls), view.ts));
@@ -387,7 +412,9 @@ async fn run(
     if let Some(rerank) = &search.rerank {
         let metric = search.plan.metric;
         // The page is cut first. Ranking the skipped rows too would move rows between pages.
-        let pages = found.into_iter().map(|hits| page(hits, &search.plan));
+        let pages = found
+            .into_iter()
+            .map(|hits| page(hits, offset, search.plan.limit));
         let queries: Vec<_> = pages.map(|hits| vec![(metric, hits)]).collect();
         let ranked = Box::pin(rerank.rank(proxy, view, queries)).await?;
         let (found, scores) = match (&search.plan.grouping, rerank) {
@@ -419,7 +446,7 @@ async fn run(
         Some(_) => Box::pin(keep_ties_together(proxy, view, search, found)).await?,
         None => found
             .into_iter()
-            .map(|list| page(list, &search.plan))
+            .map(|list| page(list, offset, search.plan.limit))
             .collect(),
     };
     // Only the page is sorted. Sorting the skipped rows too would move rows between pages.
@@ -515,10 +542,10 @@ pub(crate) async fn hits(proxy: &Proxy, view: &View, search: &Search) -> Result<
 }
 
 /// The hits after the offset. With grouping, the offset and the limit count groups.
-fn page(mut list: Vec<Hit>, plan: &SearchPlan) -> Vec<Hit> {
+fn page(mut list: Vec<Hit>, offset: usize, limit: usize) -> Vec<Hit> {
     let mut sizes = groups::each(&list).map(<[Hit]>::len);
-    let skipped: usize = sizes.by_ref().take(plan.offset).sum();
-    let kept: usize = sizes.take(plan.limit).sum();
+    let skipped: usize = sizes.by_ref().take(offset).sum();
+    let kept: usize = sizes.take(limit).sum();
     list.truncate(skipped + kept);
     list.drain(..skipped);
     list

@@ -15,8 +15,7 @@ use holdfast_node_api::{
 };
 use holdfast_runtime::trace_context::child_span;
 use holdfast_segment::{
-    AggregateSpec, QuerySpec, RowRef, Rows, SearchSpec, SortKey, TermSpec, merge_hit_lists,
-    merge_rows,
+    AggregateSpec, QuerySpec, RowRef, Rows, SearchSpec, SortKey, TermSpec, merge_rows,
 };
 use holdfast_types::{Code, Failure, FieldId, ManifestVersion, Namespace, PartitionId, Timestamp};
 use tracing::Instrument;
@@ -180,10 +179,9 @@ pub(crate) async fn choose(
         )
     })?
     .map_err(|f| f.within(format_args!("collection {}", meta.name)))?;
-    let is_flushed = proxy.replicas.is_some()
-        && std::iter::zip(&point.shards, &served)
-            .filter(|(shard, _)| is_read(shard.shard))
-            .all(|(shard, version)| shard.flushed_in.is_some_and(|from| from <= *version));
+    let is_flushed = std::iter::zip(&point.shards, &served)
+        .filter(|(shard, _)| is_read(shard.shard))
+        .all(|(shard, version)| shard.flushed_in.is_some_and(|from| from <= *version));
     let shards = point
         .shards
         .iter()
@@ -218,11 +216,7 @@ async fn read_point(
     guarantee: Guarantee,
 ) -> Result<ReadPoint, Failure> {
     let ask = |guarantee| proxy.streams.read_point(meta.id.into(), guarantee);
-    let first = match &proxy.replicas {
-        Some(replicas) => replicas.read_point(meta.id, guarantee),
-        None => ask(guarantee),
-    };
-    let refusal = match first.await {
+    let refusal = match proxy.replicas.read_point(meta.id, guarantee).await {
         Err(failure) if failure.code == Code::InvalidArgument => failure,
         answer => return answer,
     };
@@ -306,52 +300,22 @@ impl View {
         spec: Arc<SearchSpec>,
         ignore_growing: bool,
     ) -> Result<HitLists, Failure> {
-        let found = self.search_nodes(proxy, spec, ignore_growing).await?;
-        self.hits_for_client(proxy, found).await
-    }
-
-    async fn search_nodes(
-        &self,
-        proxy: &Proxy,
-        spec: Arc<SearchSpec>,
-        ignore_growing: bool,
-    ) -> Result<HitLists, Failure> {
-        let request = NodeSearch {
-            view: self.narrowed(spec.filter.as_deref())?,
-            segment_filter: SegmentFilter::default(),
-            spec: Arc::clone(&spec),
+        let prefetch = self.prefetch.as_deref();
+        let request = ReplicaSearch {
+            search: NodeSearch {
+                view: self.narrowed(spec.filter.as_deref())?,
+                segment_filter: SegmentFilter::default(),
+                spec,
+            },
+            with_fresh: !ignore_growing && !self.is_flushed,
+            fields: prefetch.map(Prefetch::fields).unwrap_or_default(),
         };
-        if let Some(replicas) = &proxy.replicas {
-            let prefetch = self.prefetch.as_deref();
-            let found = replicas.search(ReplicaSearch {
-                search: request,
-                with_fresh: !ignore_growing && !self.is_flushed,
-                fields: prefetch.map(Prefetch::fields).unwrap_or_default(),
-            });
-            let (hits, fields) = found.instrument(child_span("replica: search")).await?;
-            if let Some((prefetch, fields)) = prefetch.zip(fields) {
-                prefetch.keep(proxy, &hits, fields);
-            }
-            return Ok(hits);
+        let found = proxy.replicas.search(request);
+        let (hits, fields) = found.instrument(child_span("replica: search")).await?;
+        if let Some((prefetch, fields)) = prefetch.zip(fields) {
+            prefetch.keep(proxy, &hits, fields);
         }
-        if ignore_growing {
-            return proxy
-                .queries
-                .search(request)
-                .instrument(child_span("query-node: search"))
-                .await;
-        }
-        let (fresh, flushed) = tokio::try_join!(
-            proxy
-                .streams
-                .search(request.clone())
-                .instrument(child_span("stream-node: search")),
-            proxy
-                .queries
-                .search(request)
-                .instrument(child_span("query-node: search"))
-        )?;
-        Ok(merge_hit_lists(vec![fresh, flushed], &spec))
+        self.hits_for_client(proxy, hits).await
     }
 
     /// Matching rows in key order, one row per key.

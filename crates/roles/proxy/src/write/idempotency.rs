@@ -122,7 +122,7 @@ impl<'w> Writer<'w> {
 
     /// Makes the owners refuse the request if the collection no longer has this name or alias.
     pub(super) fn by_name(mut self, name: &str) -> Self {
-        if self.proxy.replicas.is_some() {
+        if self.proxy.is_in_cluster() {
             self.name = Some(ResolvedName {
                 database: self.meta.database,
                 name: name.to_owned(),

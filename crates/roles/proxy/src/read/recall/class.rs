@@ -37,11 +37,6 @@ pub(super) struct Effort {
 }
 
 impl Effort {
-    pub(super) const LOWEST: Self = Self {
-        eighths: i8::MIN,
-        index: IndexType::Graph,
-    };
-
     /// The least effort that has at least this level.
     pub(super) fn new(level: f32, index: IndexType) -> Self {
         let level = level.clamp(*LEVELS.start() as f32, *LEVELS.end() as f32);
@@ -52,23 +47,6 @@ impl Effort {
             IndexType::default()
         };
         Self { eighths, index }
-    }
-
-    pub(super) fn from_wire(eighths: i32, is_ivf: bool) -> Self {
-        let index = if is_ivf {
-            IndexType::Ivf
-        } else {
-            IndexType::Graph
-        };
-        Self::new(eighths as f32 / 8.0, index)
-    }
-
-    pub(super) fn eighths(self) -> i32 {
-        self.eighths.into()
-    }
-
-    pub(super) fn is_ivf(self) -> bool {
-        self.index == IndexType::Ivf
     }
 
     pub(super) fn level(self) -> f32 {
@@ -154,7 +132,7 @@ impl Class {
         !self.labels.is_fixed && !self.is_max_sim
     }
 
-    /// Names a class [with traits](Self::has_traits) in the object store, and between proxies.
+    /// Names a class [with traits](Self::has_traits) in the object store.
     pub(super) fn stable_hash(&self) -> u64 {
         let flags = [self.labels.is_filtered, self.has_radius, self.may_lower];
         let words = [

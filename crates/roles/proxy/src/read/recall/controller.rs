@@ -53,7 +53,7 @@ const SAMPLES_PER_FIT: usize = 24;
 /// What the controller sees of the first answer to one query.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Answer {
-    /// The [hash](super::recent::hashes) of the query.
+    /// The [hash](super::traits::hash_of_vector) of the query.
     pub(super) query: u64,
     /// Equal for the repeats of a query, as long as its hits stay in their segments.
     pub(super) key: u32,

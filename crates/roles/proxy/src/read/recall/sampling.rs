@@ -19,7 +19,6 @@ use super::{
     part_of, recall_of,
     state::ClassState,
     traits::{Centre, fingerprint},
-    without_fields,
 };
 use crate::{
     Proxy,
@@ -92,7 +91,7 @@ impl Sampler {
             let positions: Vec<usize> = queries.iter().map(|it| it.at).collect();
             let batch = Batch {
                 proxy: proxy.clone(),
-                view: without_fields(view),
+                view: view.without_fields(),
                 spec: part_of(spec, &positions, spec.params),
                 state: Arc::clone(state),
                 queries,

@@ -5,9 +5,11 @@
 
 use std::{array::from_fn, borrow::Cow};
 
+use arrow_buffer::ToByteSlice;
 use holdfast_index::QueryVector;
 use holdfast_segment::Hit;
 use holdfast_types::Metric;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The unit of each trait: about its standard deviation among the queries of one application. The units
 /// are fixed, so that the distance between two queries does not depend on any other query.
@@ -36,12 +38,17 @@ pub(super) fn fingerprint(hits: &[Hit]) -> u32 {
 }
 
 /// A hash of a hit's primary key and element, which is the same in all releases.
-pub(super) fn hash_of_hit(hit: &Hit) -> u32 {
+pub(crate) fn hash_of_hit(hit: &Hit) -> u32 {
     (hit.pk.stable_hash() as u32).wrapping_add(hit.element.unwrap_or(0))
 }
 
+/// A hash of a dense vector, which is the same in all releases.
+pub(crate) fn hash_of_vector(vector: &QueryVector, seed: u64) -> u64 {
+    xxh3_64_with_seed(floats(vector).unwrap_or_default().to_byte_slice(), seed)
+}
+
 /// The elements of a dense vector.
-pub(super) fn floats(vector: &QueryVector) -> Option<Cow<'_, [f32]>> {
+fn floats(vector: &QueryVector) -> Option<Cow<'_, [f32]>> {
     Some(match vector {
         QueryVector::F32(values) => values.into(),
         QueryVector::F16(values) => values.iter().map(|x| x.to_f32()).collect(),

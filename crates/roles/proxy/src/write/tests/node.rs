@@ -327,6 +327,10 @@ pub(super) async fn world(setup: Setup) -> World {
         coordinator: fake::coordinator(Arc::new(fakes::FakeComponents::default())),
         streams: fake::stream_node(node.clone()),
         queries: fake::query_node(node.clone()),
+        replicas: Arc::new(holdfast_node_api::replica::LocalReplica {
+            streams: fake::stream_node(node.clone()),
+            queries: fake::query_node(node.clone()),
+        }),
         clock: Arc::new(ManualClock::new(fakes::NOW_MS)),
         pool: CpuPool::new(1).unwrap(),
         budget: MemoryBudget::new(1 << 30),

@@ -116,7 +116,8 @@ impl World {
         }
         traits[0] += kind.shift;
         let verdict = self.model.judge(Some(&traits));
-        let is_lowered = verdict.effort.is_ivf() == (kind.index == Some(IndexType::Ivf));
+        let is_lowered =
+            (verdict.effort.index == IndexType::Ivf) == (kind.index == Some(IndexType::Ivf));
         let floor = if is_lowered { f32::MIN } else { 0.0 };
         let level = verdict.effort.level().max(floor);
         let answer = Answer {
