@@ -25,7 +25,7 @@ pub(crate) struct GivenUp(Mutex<Option<Instant>>);
 /// Waits for the definitions, or the users and roles, that a call answers from.
 pub(crate) async fn before(proxy: &Proxy, kind: Kind, request: &dyn AnyRequest) {
     // A standalone server makes all changes itself.
-    if proxy.node().is_empty() {
+    if !proxy.is_in_cluster() {
         return;
     }
     match kind.awaited() {

@@ -57,7 +57,7 @@ impl<'a> NamedCollection<'a> {
             database: database.to_owned(),
             name: name.to_owned(),
             found: resolve::collection(&snapshot, driver.caller, database, past::split(name).0),
-            may_lag: !driver.proxy.node().is_empty() || snapshot.topology().is_some(),
+            may_lag: driver.proxy.is_in_cluster() || snapshot.topology().is_some(),
             snapshot,
             moves: 0,
             branch: None,
