@@ -107,28 +107,3 @@ async fn an_answer_that_is_too_large_is_refused_with_a_remedy() {
     let text = String::from_utf8_lossy(&answer);
     assert!(text.contains("ask for fewer rows"), "{text}");
 }
-
-#[test]
-fn dump_table() {
-    for c in CALLS {
-        let k = c.kind;
-        let h = match c.handler {
-            crate::call::Handler::Plain(_) => "Plain",
-            crate::call::Handler::Read(_) => "Read",
-            crate::call::Handler::Write(_) => "Write",
-        };
-        println!(
-            "ROW|{}|{:?}|{:?}|{:?}|{:?}|{}|{:?}|{:?}|{:?}|{h}|{}",
-            c.name,
-            k.class(),
-            c.privilege,
-            k.site(),
-            k.awaited(),
-            k.changes_definitions(),
-            k.ddl(),
-            k.memory(),
-            k.counted(),
-            super::find(c.name).unwrap().name
-        );
-    }
-}
