@@ -16,7 +16,9 @@ use holdfast_storage::{
     archive::{ArchivedRecord, FlushMark, codec as archive},
     decode_manifest,
     delete_log::{self, DeleteLog},
-    encode_manifest, envelope, paths,
+    encode_manifest,
+    envelope::{claimed_version, seal},
+    paths,
 };
 use holdfast_types::{
     ChannelId, CollectionId, Epoch, FieldId, FileRole, IndexId, Lsn, ManifestVersion, PartitionId,
@@ -198,8 +200,7 @@ static DELETES: LazyLock<[Vec<u8>; 2]> = LazyLock::new(|| {
     [ints, texts].map(|keys| delete_log::encode(&DeleteLog::new(keys, timestamps.clone())).to_vec())
 });
 
-/// Decodes a delete log. An accepted one must be encoded to the same bytes, unless it is
-/// compressed, and must survive compression.
+/// Decodes a delete log. An accepted one must be encoded to the same bytes.
 pub fn delete_log(input: &[u8]) {
     let Some((&which, input)) = input.split_first() else {
         return;
@@ -265,7 +266,8 @@ static ARCHIVED: LazyLock<[Bytes; 4]> = LazyLock::new(|| {
     ]
 });
 
-/// Decodes an object of the archive. An accepted one must be encoded to the same bytes.
+/// Decodes an object of the archive. An accepted one must be encoded to the same bytes, unless
+/// it is compressed, and must survive compression.
 pub fn archive_object(input: &[u8]) {
     let Some((&which, input)) = input.split_first() else {
         return;

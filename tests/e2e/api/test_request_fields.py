@@ -11,8 +11,8 @@ from server import PROJECT
 
 HANDLERS = ["roles/proxy", "base/proto", "api/admission", "api/access", "search/ranking"]
 WITHOUT_EFFECT = {
-    "only Milvus's own nodes use them": "MsgBase.msg_type MsgBase.msgID MsgBase.sourceID MsgBase.targetID ReplicateInfo.isReplicate "
-    "ReplicateInfo.msgTimestamp ReplicateInfo.replicateID ImportRequest.channel_names",
+    "only Milvus's own nodes use them": "MsgBase.msg_type MsgBase.msgID MsgBase.sourceID MsgBase.targetID "
+    "MsgBase.replicateInfo ImportRequest.channel_names",
     "the server chooses the shard of a key": "hash_keys",
     "there are no row policies to skip": "skip_rls",
     "they only set the priority of a load": "load_params PrewarmRequest.priority",
