@@ -11,7 +11,7 @@ from backups import Operator, moment
 from embedding_server import models as models
 from files import bytes_in, fill
 from pymilvus import MilvusClient
-from rest_rows import call, create, delete, put, rows
+from rest_rows import call, create, delete, noise, put, rows
 from server import StartFailed, run_holdfast, wait_until
 from shell import Shell
 
@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
 
 SMALL_LOG = {"HOLDFAST_WAL__SEGMENT_BYTES": "65536", "HOLDFAST_WAL__RESERVE_BYTES": "1MiB"}
 #: 200 rows with this text take 10 MB.
-LONG = "x" * 50_000
+LONG = noise(50_000)
 
 
 def store_large_collection(server) -> None:

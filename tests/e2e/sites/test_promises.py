@@ -6,7 +6,7 @@ from encrypted_shop import KEY_FILE, create_shop, keys
 from encrypted_shop import service as service
 from files import fill
 from regions import TIMEOUT, run_regions
-from rest_rows import create, delete, put, rows
+from rest_rows import create, delete, noise, put, rows
 from server import StartFailed, wait_until
 from verdict import follow_advice, verdict
 
@@ -59,7 +59,7 @@ def test_a_salvage_is_watched_until_it_is_applied_and_revives_no_row(tmp_path, s
         assert verdict(west.operate)["state"] == "unknown"
         delete(west, [1])
         for _ in range(4):
-            put(west, [1, 2], "x" * 50_000, "other")
+            put(west, [1, 2], noise(50_000), "other")
         west.operate("store", "purge", "other")
         east.start(TIMEOUT).wait_for("standby")
 
@@ -139,7 +139,7 @@ def test_a_seeding_that_does_not_fit_says_so(small_disk, tmp_path, servers):
     small_log = {"HOLDFAST_WAL__SEGMENT_BYTES": "65536", "HOLDFAST_WAL__RESERVE_BYTES": "1MiB"}
     with run_regions(tmp_path, servers, env=small_log) as regions:
         create(regions.east)
-        put(regions.east, range(200), "x" * 50_000)
+        put(regions.east, range(200), noise(50_000))
         regions.east.operate("store", "purge", "books")
         regions.west.data_dir = small_disk / "west"
         with pytest.raises(StartFailed, match="the copy of the primary does not fit"):

@@ -33,14 +33,23 @@ const BYTES_PERCENT_MAX: usize = 9;
 const ROW_BYTES: usize = 5;
 
 /// A top-level key of a JSON field that gets a column.
+#[derive(Clone)]
 pub(crate) struct ShreddedKey {
     pub(crate) field: FieldId,
     key: String,
     /// The size of the key's column for the sampled rows, in bytes.
     sample_bytes: usize,
+    /// The size of the sampled documents, in bytes.
+    document_bytes: usize,
 }
 
 impl ShreddedKey {
+    /// Whether the key's column is smaller than the documents, if those shrink to this share of their
+    /// size.
+    pub(crate) fn is_smaller_than_documents(&self, percent: usize) -> bool {
+        self.sample_bytes * 100 < self.document_bytes * percent
+    }
+
     pub(crate) fn arrow_field(&self) -> Field {
         Field::new(column_name(self.field, &self.key), Arrow::Utf8, false)
     }
@@ -83,9 +92,10 @@ pub(crate) fn frequent_keys(field: FieldId, documents: &StringArray) -> Vec<Shre
             field,
             key,
             sample_bytes: bytes + ROW_BYTES * SAMPLE_ROWS,
+            document_bytes,
         })
         // A column that is half as large as the documents saves a reader too little.
-        .filter(|key| 2 * key.sample_bytes < document_bytes)
+        .filter(|key| key.is_smaller_than_documents(50))
         .collect()
 }
 

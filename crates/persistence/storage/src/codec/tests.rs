@@ -114,11 +114,6 @@ fn a_manifest_with_a_compressed_file_has_the_bytes_of_version_7() {
     let golden = include_bytes!("golden/manifest-7.bin");
     let mut compressed = manifest();
     compressed.segments[0].saved_bytes = vec![(FileRole::Columns, 700)];
-    std::fs::write(
-        "src/codec/golden/manifest-7.bin",
-        encode_manifest(&compressed),
-    )
-    .unwrap();
     assert_eq!(hex(&encode_manifest(&compressed)), hex(golden));
     assert_eq!(golden[4], 7);
     let read = decode_manifest(&Bytes::from_static(golden)).unwrap();

@@ -11,7 +11,7 @@ use arrow_buffer::{NullBufferBuilder, OffsetBuffer};
 use arrow_schema::{DataType as Arrow, Field};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use holdfast_types::{
-    DataType, FieldSchema,
+    Category, DataType, FieldSchema,
     limits::{MAX_JSON_BYTES, MAX_TEXT_BYTES},
 };
 use zstd::zstd_safe::{self, DCtx, DDict};
@@ -51,12 +51,14 @@ thread_local! {
 /// The size of the longest value that a compressed column of this field may have. `None` if the
 /// field is never compressed. Keys are not, because merges compare them in place.
 pub(crate) fn value_bytes_max(field: &FieldSchema) -> Option<usize> {
-    match field.data_type {
-        _ if field.is_primary || field.is_partition_key || field.is_clustering_key => None,
-        DataType::Text => Some(MAX_TEXT_BYTES),
-        DataType::VarChar | DataType::Json => Some(MAX_JSON_BYTES),
-        _ => None,
-    }
+    let is_key = field.is_primary || field.is_partition_key || field.is_clustering_key;
+    let has_texts = matches!(field.data_type.category(), Category::Text | Category::Json);
+    let bytes_max = if field.data_type == DataType::Text {
+        MAX_TEXT_BYTES
+    } else {
+        MAX_JSON_BYTES
+    };
+    (has_texts && !is_key).then_some(bytes_max)
 }
 
 /// One value of a column of texts, as it is stored.
@@ -133,6 +135,8 @@ pub(crate) fn plain_column<'a>(
 pub(crate) struct Compressor {
     dictionary: Vec<u8>,
     context: zstd::bulk::Compressor<'static>,
+    /// The share of its size to which the sample has shrunk.
+    pub(crate) percent: usize,
 }
 
 impl Compressor {
@@ -193,11 +197,13 @@ impl Compressor {
             (text, rest) = rest.split_at(len);
             compressed += context.compress(text).map_err(zstd_failed)?.len();
         }
-        let shrinks = compressed * 100 <= texts.len() * COMPRESSED_PERCENT_MAX;
+        let percent = compressed * 100 / texts.len().max(1);
+        let shrinks = percent <= COMPRESSED_PERCENT_MAX;
         Ok(
             (shrinks || compression == Compression::Always).then_some(Self {
                 dictionary,
                 context,
+                percent,
             }),
         )
     }

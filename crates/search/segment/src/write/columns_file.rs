@@ -158,19 +158,20 @@ impl<'a> Scalars<'a> {
         let rows_max = scratch.map_or(BATCH_ROWS, |_| self.rows_of_small_batch());
         let step = self.batch_rows(schema, rows_max)?;
         let mut compressors = self.compressors(schema, compression)?;
+        let shredded = self.useful_keys(&compressors);
         let fields = self.columns.iter().zip(&compressors);
         let fields = fields.map(|(column, compressor)| match compressor {
             Some(compressor) => compressor.stored_field(&column.field),
             None => column.field.clone(),
         });
-        let fields = fields.chain(self.shredded.iter().map(ShreddedKey::arrow_field));
+        let fields = fields.chain(shredded.iter().map(ShreddedKey::arrow_field));
         let arrow = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
         let mut saved_bytes = None;
         let batch = |addresses: &[Address]| -> Result<RecordBatch, SegmentError> {
             cancel.check()?;
             let arrays = self.columns.iter().map(|column| column.gather(addresses));
             let mut arrays = arrays.collect::<Result<Vec<_>, _>>()?;
-            for keys in self.shredded.chunk_by(|a, b| a.field == b.field) {
+            for keys in shredded.chunk_by(|a, b| a.field == b.field) {
                 let documents = columns::position(&arrow, keys[0].field)
                     .ok_or(SegmentError::UnknownField(keys[0].field))?;
                 arrays.extend(shredding::shred(keys, arrays[documents].as_string()));
@@ -217,6 +218,20 @@ impl<'a> Scalars<'a> {
             compressors[at] = Compressor::train(sample, candidates.len(), compression)?;
         }
         Ok(compressors)
+    }
+
+    /// The shredded keys, without those whose column would be larger than the compressed documents.
+    fn useful_keys(&self, compressors: &[Option<Compressor>]) -> Vec<ShreddedKey> {
+        let mut keys = self.shredded.clone();
+        for (column, compressor) in self.columns.iter().zip(compressors) {
+            if let Some(compressor) = compressor {
+                let field = columns::field_id(&column.field);
+                keys.retain(|key| {
+                    Some(key.field) != field || key.is_smaller_than_documents(compressor.percent)
+                });
+            }
+        }
+        keys
     }
 
     /// The largest power of two of average rows that take at most [`SCRATCH_BATCH_BYTES`].

@@ -27,7 +27,7 @@ impl Server {
     async fn start(level: FormatLevel, budget: u64) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let meta: Arc<dyn MetaStore> = Arc::new(MemoryStore::new());
-        meta.txn(put_level(level)).await.unwrap();
+        meta.txn(put_level(level)).await.map(drop).unwrap();
         let catalog = Catalog::open(Arc::clone(&meta), Timestamp(1));
         let catalog = catalog.await.unwrap();
         let archive = Archive {
@@ -100,7 +100,8 @@ async fn files_are_compressed_once_the_level_is_raised_if_that_gains() {
     all[2].payload = noise(3_000).into();
     archive.put(all[..1].to_vec()).await.unwrap();
     let before = server.catalog.snapshot().revision();
-    server.meta.txn(put_level(FormatLevel::V6)).await.unwrap();
+    let raised = server.meta.txn(put_level(FormatLevel::V6)).await;
+    raised.map(drop).unwrap();
     server.catalog.wait_for_newer(before).await.unwrap();
     archive.put(all[1..2].to_vec()).await.unwrap();
     archive.put(all[2..].to_vec()).await.unwrap();

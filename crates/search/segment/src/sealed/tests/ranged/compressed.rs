@@ -54,7 +54,11 @@ fn files(keys: impl Iterator<Item = i64>, compression: Compression) -> SegmentFi
         Arc::new(keys.iter().map(|key| text(*key)).collect::<StringArray>())
     };
     let body: ArrayRef = texts(&|key: i64| (key % 50 != 7).then(|| words(key, key as u64 % 80)));
-    let doc = |key: i64| format!(r#"{{"n":{},"note":"{}"}}"#, key % 9, words(-key, 22));
+    let doc = |key: i64| {
+        let (n, url) = (key % 9, "https://example.com/".repeat(2));
+        let note = words(-key, 2) + &" and so on".repeat(12);
+        format!(r#"{{"n":{n},"note":"{note}","url":"{url}"}}"#)
+    };
     let input = |_: FieldId| Some(Arc::clone(&body));
     let cancel = &Cancel::new();
     let terms = function_output(&schema.functions[0], &schema, input, usize::MAX, cancel).unwrap();
@@ -111,8 +115,15 @@ fn long_columns_shrink_and_every_read_answers_as_before() {
     for &(role, saved) in &stats.saved_bytes {
         let (plain, stored) = (file_of(&before, role).len(), file_of(&after, role).len());
         assert!(stored * 10 < plain * 6, "{role}: {stored} of {plain}");
-        assert!((stored + saved as usize).abs_diff(plain) < 32 << 10);
+        // The plain Columns file has one more shredded key.
+        assert!((stored + saved as usize).abs_diff(plain) < plain / 10);
     }
+    // The URLs take more than the compressed documents, so they lose their column.
+    let shredded = [&before, &after].map(|files| {
+        let stored = file::arrow::read("columns", file_of(files, FileRole::Columns)).unwrap();
+        crate::shredding::key_positions(&stored.schema, DOC).count()
+    });
+    assert_eq!(shredded, [2, 1]);
     let plain = open(&schema, 1, before);
     let pair = Pair::new(&schema, &after, None);
     assert_eq!(pair.whole.stats().saved_bytes, stats.saved_bytes);
