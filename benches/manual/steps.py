@@ -62,6 +62,9 @@ STEPS = {
         Step("filters", "kinds of filters", LIMITS + " --data {data} --rows 80000 filter_kinds"),
         Step("inserts", "inserts from Python", "{python} benches/array_inserts.py --bin {bin} --data {data}"),
         Step(
+            "bytes", "the bytes of an application's rows", "{python} benches/stored_bytes.py --bin {bin} --data {data}"
+        ),
+        Step(
             "tenants",
             "one namespace among many",
             TENANTS + " tenants --tenants 1000 100000",

@@ -178,6 +178,27 @@ def inserts(run: Run) -> str:
 
 
 @block
+def stored_bytes(run: Run) -> str:
+    found = run.figures("bytes")
+    kinds = {
+        "texts and metadata": "texts and metadata",
+        "vectors and terms": "vectors and BM25's terms",
+        "indexes": "indexes",
+        "archive": "the archive",
+    }
+    rows: list[list[Any]] = [
+        [label, *(f"{found[f'{kind}, {bits} bits'] / found['rows']:,.0f}" for bits in (32, 16))]
+        for kind, label in kinds.items()
+    ]
+    for kind, label in {"backup": "a backup", "bucket": "the bucket after the load"}.items():
+        rows.append(
+            [f"{label}, over Parquet", *(found[f"{kind}, {bits} bits"] / found["Parquet"] for bits in (32, 16))]
+        )
+    parquet = f"The same rows take {found['Parquet'] / found['rows']:,.0f} bytes each as Parquet with Zstandard."
+    return table(["bytes for each row", "vectors of 32 bits", "of 16 bits"], rows) + f"\n\n{parquet}"
+
+
+@block
 def tenants(run: Run) -> str:
     points = run.figures("tenants")
     labels = {

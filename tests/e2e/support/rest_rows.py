@@ -51,8 +51,8 @@ def put(site, ids, by: str, name: str = "books") -> None:
 
 
 def noise(length: int) -> str:
-    """A text that compression can shorten only by a quarter."""
-    return base64.b64encode(random.randbytes(length)).decode()[:length]
+    """A text that compression can shorten only by a fifth, so that segments store it as it is."""
+    return base64.b85encode(random.randbytes(length)).decode()[:length]
 
 
 def delete(site, ids) -> None:
