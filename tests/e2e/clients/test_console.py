@@ -305,7 +305,7 @@ def test_an_inserted_row_is_found_by_a_hybrid_search_with_its_words_marked(page,
 
 
 def test_a_hit_leads_to_the_next_passage_and_the_map_is_coloured_by_document(page, open_server, tmp_path):
-    books(open_server, "documents").close()
+    books(open_server, "pets").close()
     rows = [
         ("a.md", None, 0, "cats sleep"),
         ("a.md", None, 1, "all day"),
@@ -315,8 +315,8 @@ def test_a_hit_leads_to_the_next_passage_and_the_map_is_coloured_by_document(pag
     names = ("path", "page", "position", "text")
     lines = [json.dumps(dict(zip(names, row, strict=True), vector=[at, 0.5])) for at, row in enumerate(rows)]
     (file := tmp_path / "pets.jsonl").write_text("\n".join(lines))
-    Shell(open_server)("import", file, "--collection", "documents.pets", "--text", "text")
-    page.goto(f"{open_server.http}/ui/#/collection?db=documents&name=pets&tab=search&for=cats")
+    Shell(open_server)("import", file, "--collection", "pets.pets", "--text", "text")
+    page.goto(f"{open_server.http}/ui/#/collection?db=pets&name=pets&tab=search&for=cats")
     expect(page.locator(".hits dt")).to_have_text(["path", "position"])
     button(page, "Next passage").click()
     expect(page.locator(".passage")).to_have_text(["cats sleep", "all day"])

@@ -49,7 +49,7 @@ def test_a_restore_and_an_import_that_do_not_fit_leave_the_history(small_disk, s
     fill(small_disk / "ballast", free=6 / 256)
 
     for command in (["restore", "cluster", "--from", str(backup)], ["backup", "verify", str(backup), "--restore"]):
-        with pytest.raises(RuntimeError, match=r"does not fit: it needs 9\.\d MiB of disk space"):
+        with pytest.raises(RuntimeError, match=r"does not fit: it needs 7\.\d MiB of disk space"):
             operator.run(*command)
     job = call(server, "jobs/import/create", collectionName="target", files=[["rows.json"]])
     reason = wait_until("the import fails", lambda: call(server, "jobs/import/describe", **job).get("reason"), 60)

@@ -51,7 +51,7 @@ def put(site, ids, by: str, name: str = "books") -> None:
 
 
 def noise(length: int) -> str:
-    """A text that compression can shorten only by a fifth, so that segments store it as it is."""
+    """A text that compression can shorten only by a fifth."""
     return base64.b85encode(random.randbytes(length)).decode()[:length]
 
 
