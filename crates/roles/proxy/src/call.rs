@@ -25,7 +25,7 @@ use crate::{
     session::Caller,
 };
 
-/// One call of the public service.
+/// The declaration of a call of the Milvus service, such as `Search`.
 pub(crate) struct Call {
     /// The name in the protocol, in metrics and in the audit log.
     pub(crate) name: &'static str,

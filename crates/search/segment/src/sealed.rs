@@ -103,7 +103,7 @@ struct Core {
     read_schema: ReadSchema,
     /// The scalar columns as they are stored.
     scalars: Scalars,
-    /// Those of the scalar columns that are compressed.
+    /// The decompressors of the scalar columns that are compressed.
     compressed: CompressedColumns,
     /// The vector fields of the schema with which the segment was opened. Fields that the files
     /// lack are null.

@@ -14,7 +14,7 @@ macro_rules! calls {
         /// The position of each call in [`CALLS`].
         enum Position { $($call,)* $($unbuilt,)* $($stream,)* }
 
-        /// All calls of the service.
+        /// The table of all calls of the Milvus service.
         pub(crate) static CALLS: &[Call] = &[
             $(Call {
                 name: stringify!($call),

@@ -25,12 +25,12 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 /// Lists the other proxies of a cluster.
 pub type ListProxies = Arc<dyn Fn() -> Vec<Arc<dyn RecentQueries>> + Send + Sync>;
 
-/// One page of one query.
+/// The hits that a proxy has returned as one page of a query.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Page {
-    /// One of [`super::identity::hashes`].
+    /// The hash that identifies the query, from [`super::identity::hashes`].
     pub(super) query: u64,
-    /// From 0.
+    /// The number of the page, from 0.
     pub(super) number: u32,
     pub(super) read_at: Timestamp,
     /// When the newest row of the page was written.
