@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Installs missing programs on Debian. scripts/serve and scripts/test source this file.
+# Installs missing programs on Debian. scripts/serve, scripts/package and scripts/test source this file.
 
 # debian PACKAGE...: installs Debian packages if that is possible, and otherwise lists them.
 debian() {

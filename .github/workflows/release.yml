@@ -15,7 +15,7 @@ jobs:
         # scripts/package links for glibc 2.28, whichever version the runner has.
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 120
+    timeout-minutes: 240
     steps:
       - uses: actions/checkout@v5
         with:

@@ -36,9 +36,17 @@ FILES = {
         }
     """,
     "deploy/python/try_readme.py": "import os, subprocess; subprocess.check_call(os.environ['HOLDFAST_BIN'])",
+    "deploy/python/train_profile.py": """if True:
+        import os, subprocess, sys
+        for run in ("loads", "calls"):
+            subprocess.check_call(os.environ["HOLDFAST_BIN"], env={"LLVM_PROFILE_FILE": f"{sys.argv[1]}/{run}/%m.profraw"})
+    """,
     "deploy/bill_of_materials.py": "",
 }
-COPIED = ("scripts/package", "docker/Dockerfile", "docker/root.sh", "tests/requirements.txt", "rust-toolchain.toml")
+COPIED = (
+    *("scripts/package", "scripts/prerequisites.sh", "docker/Dockerfile", "docker/root.sh"),
+    *("tests/requirements.txt", "rust-toolchain.toml"),
+)
 
 
 @pytest.fixture(scope="module")
@@ -55,10 +63,10 @@ def project(tmp_path_factory) -> Path:
     return folder
 
 
-def package(project: Path, kind: str, binary: str = "", **variables: str) -> subprocess.CompletedProcess:
+def package(project: Path, arguments: str, binary: str = "", **variables: str) -> subprocess.CompletedProcess:
     """Runs the script, which builds a binary unless one is given."""
     environment = os.environ | {"HOLDFAST_BIN": binary, "CARGO_TARGET_DIR": "target", "PIP_NO_DEPS": "1"} | variables
-    command = [project / "scripts/package", kind]
+    command = [project / "scripts/package", *arguments.split()]
     return subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
 
 
@@ -68,9 +76,11 @@ def imports(binary: Path | str) -> dict[str, int]:
     return {name: int(minor) for minor, name in re.findall(r"GLIBC_2\.(\d+)\S* +(\w+)", table)}
 
 
-def test_the_built_binary_needs_only_glibc_2_28(project):
-    done = package(project, "binary")
+@pytest.mark.parametrize("flag", ["", "--no-pgo"])
+def test_the_binary_is_built_with_a_profile_by_default_and_needs_only_glibc_2_28(project, flag):
+    done = package(project, f"{flag} binary", CARGO_TERM_VERBOSE="true")
     assert done.returncode == 0, done.stderr
+    assert ("-Cprofile-use" in done.stderr) == (flag != "--no-pgo")
     needed = imports(done.stdout.strip())
     assert max(needed.values()) <= 28
     # Zig has functions of these names too, but those of glibc are tuned for the processor.
