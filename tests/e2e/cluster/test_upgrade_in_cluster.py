@@ -32,7 +32,7 @@ def contents(cluster: Cluster) -> dict:
 
 @pytest.mark.slow
 def test_a_cluster_is_finished_when_no_older_process_is_left_and_refuses_an_unknown_level(tmp_path):
-    cluster = Cluster(unpack("cluster-51a94f4e", tmp_path), ALL_ROLES)
+    cluster = Cluster(unpack("cluster-b5fab40b", tmp_path), ALL_ROLES)
     share_folder(cluster)
     first, second, last = cluster.nodes
     try:

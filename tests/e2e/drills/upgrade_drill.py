@@ -23,7 +23,7 @@ from server import PROJECT, Server, StartFailed, find_binary, run_holdfast, wait
 from upgrade_load import CITY, TIMEOUT, Balancer, Load, operate, post
 
 #: The release whose format level is the one before the newest.
-RELEASE, LEVEL = "207721bb", 5
+RELEASE, LEVEL = "b5fab40b", 5
 LAYOUTS = {"separate": SEPARATE_ROLES, "all": ALL_ROLES}
 
 

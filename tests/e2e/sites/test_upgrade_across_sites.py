@@ -10,7 +10,7 @@ pytestmark = [pytest.mark.process, pytest.mark.timeout(240)]
 
 
 def test_sites_finish_an_upgrade_together(tmp_path, request):
-    unpack("standalone-51a94f4e", tmp_path / "east")
+    unpack("standalone-b5fab40b", tmp_path / "east")
     with run_regions(tmp_path, request.getfixturevalue("_servers")) as regions:
         east, west = regions.sites
         regions.add_standby()

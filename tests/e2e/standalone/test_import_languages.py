@@ -98,7 +98,7 @@ def test_the_tokenizer_waits_for_the_end_of_the_upgrade(
     load(shell, tmp_path, name, ENGLISH)
     shell("backup", "create", tmp_path / "backups/newer", "--collection", name)
     restore = ("restore", "collection", name, "--from", tmp_path / "backups/newer")
-    older = Shell(start_server(data_dir=unpack("standalone-51a94f4e", tmp_path / "data")))
+    older = Shell(start_server(data_dir=unpack("standalone-b5fab40b", tmp_path / "data")))
     remedy = "run `holdfast upgrade finish"
     analyzer = json.dumps({"tokenizer": "multilingual"})
     japanese = [text for text in LATER if "の" in text] * 3

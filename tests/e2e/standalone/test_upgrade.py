@@ -48,7 +48,7 @@ def index_built_for_ivf(client: MilvusClient, name: str) -> str:
     return client.describe_index(name, "v")["served_by"].split()[0]
 
 
-@pytest.mark.parametrize("release", ["383e80d7", "51a94f4e"])
+@pytest.mark.parametrize("release", ["383e80d7", "b5fab40b"])
 def test_released_data_are_at_level_5_until_the_upgrade_is_finished(start_server, tmp_path, release):
     data = unpack(f"standalone-{release}", tmp_path / "data")
     server = start_server(data_dir=data)
@@ -106,7 +106,7 @@ def test_vectors_in_16_bits_wait_for_level_6(start_server, tmp_path):
         rounded.create(client, "c")
         client.insert("c", rounded.rows_of(range(3)))
     Operator(newer, tmp_path / "backups").create("b")
-    server = start_server(data_dir=unpack("standalone-51a94f4e", tmp_path / "data"))
+    server = start_server(data_dir=unpack("standalone-b5fab40b", tmp_path / "data"))
     operator, remedy = Operator(server, tmp_path / "backups"), "`stored_as` = `float16`: run `holdfast upgrade finish"
     assert any("stored_as" in feature for feature in status(server)["waiting"])
     params = {"dim": 2, "stored_as": "float16"}

@@ -3,6 +3,7 @@
 import functools
 import json
 import threading
+from contextlib import contextmanager
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 
 import numpy as np
@@ -69,15 +70,15 @@ class Hub(SimpleHTTPRequestHandler):
         super().end_headers()
 
 
-@pytest.fixture
-def hub(tmp_path):
-    with ThreadingHTTPServer(("127.0.0.1", 0), functools.partial(Hub, directory=tmp_path / "hub")) as hub:
+@contextmanager
+def serve_hub(folder):
+    with ThreadingHTTPServer(("127.0.0.1", 0), functools.partial(Hub, directory=folder / "hub")) as hub:
         hub.asked, hub.tokens = [], set()
         # The statuses of the next answers, and the commit that all answers name.
         hub.refusals, hub.commit = [], None
         hub.answers = threading.Event()
         hub.answers.set()
-        hub.folder = tmp_path / "hub" / MODEL / "resolve/main"
+        hub.folder = folder / "hub" / MODEL / "resolve/main"
         hub.env = {
             "HOLDFAST_MODELS__HUB_URL": f"http://127.0.0.1:{hub.server_port}",
             "HOLDFAST_MODELS__LOCAL": f'["{MODEL}"]',
@@ -86,3 +87,9 @@ def hub(tmp_path):
         threading.Thread(target=hub.serve_forever, daemon=True).start()
         yield hub
         hub.shutdown()
+
+
+@pytest.fixture
+def hub(tmp_path):
+    with serve_hub(tmp_path) as hub:
+        yield hub

@@ -10,21 +10,23 @@ from pathlib import Path
 import numpy as np
 import pytest
 import stored_divided
+import stored_models
 import stored_tenants
 import stored_texts
 from cluster import ALL_ROLES, run_cluster, share_folder
+from embedding_server import serve_models, vector
 from exact import assert_hits, best, recall, scores, sparse_scores
 from pymilvus import MilvusClient
-from released import LATER_VERSIONS, VERSIONS_BEFORE_LEVEL_4, unpack
+from released import LATER_VERSIONS, VERSIONS_BEFORE_LEVEL_4, VERSIONS_BEFORE_LEVEL_5, unpack
 from server import Server, run_holdfast
 from stored_data import ALIVE, BITS, ROWS, UPSERTED, VECTORS, row, store
 
 
 @contextmanager
-def standalone(folder: Path, version: str | None, servers: list[Server]):
+def standalone(folder: Path, version: str | None, servers: list[Server], env: dict[str, str]):
     """A standalone server with stored data: that of a released version, or its own after a `kill -9`."""
     folder.mkdir(exist_ok=True)
-    server = Server(folder / "data", folder / "log")
+    server = Server(folder / "data", folder / "log", env=env)
     servers.append(server)
     if version:
         unpack(f"standalone-{version}", server.data_dir)
@@ -41,10 +43,16 @@ def standalone(folder: Path, version: str | None, servers: list[Server]):
 
 
 @contextmanager
-def cluster(folder: Path, version: str, servers: list[Server]):
+def cluster(folder: Path, version: str, servers: list[Server], env: dict[str, str]):
     """The cluster that a released version has stored: three processes with all roles, and their etcd."""
     unpack(f"cluster-{version}", folder)
-    with run_cluster(folder, ALL_ROLES, servers, share_folder) as running:
+
+    def prepare(cluster):
+        share_folder(cluster)
+        for node in cluster.nodes:
+            node.env |= env
+
+    with run_cluster(folder, ALL_ROLES, servers, prepare) as running:
 
         def restart():
             for node in running.nodes:
@@ -55,34 +63,34 @@ def cluster(folder: Path, version: str, servers: list[Server]):
 
 
 @contextmanager
-def restored(folder: Path, version: str | None, servers: list[Server]):
+def restored(folder: Path, version: str | None, servers: list[Server], env: dict[str, str]):
     """A new server made from a backup of such a server, which was running."""
-    with standalone(folder / "before", version, servers) as (server, _):
+    with standalone(folder / "before", version, servers, env) as (server, _):
         create = ("backup", "create", "all", "--to", str(folder / "backups"), "--server", server.grpc_address)
         done = run_holdfast(*create, timeout=120)
         assert done.returncode == 0, done.stderr
         # This is after the backup, so it must not come back.
         with closing(MilvusClient(server.uri)) as client:
             client.delete("stored", filter="id >= 0")
-    with bootstrapped(folder, servers) as opened:
+    with bootstrapped(folder, servers, env) as opened:
         yield opened
 
 
 @contextmanager
-def backup(folder: Path, version: str, servers: list[Server]):
+def backup(folder: Path, version: str, servers: list[Server], env: dict[str, str]):
     """A new server made from the backup that a released version has written."""
     unpack(f"backup-{version}", folder / "backups")
-    with bootstrapped(folder, servers) as opened:
+    with bootstrapped(folder, servers, env) as opened:
         yield opened
 
 
 @contextmanager
-def bootstrapped(folder: Path, servers: list[Server]):
+def bootstrapped(folder: Path, servers: list[Server], env: dict[str, str]):
     """A new server made from the backup `backups/all` in a folder."""
     data = folder / "restored"
     done = run_holdfast("bootstrap", "--from", str(folder / "backups" / "all"), "--data-dir", str(data), timeout=120)
     assert done.returncode == 0, done.stderr
-    server = Server(data, folder / "restored.log")
+    server = Server(data, folder / "restored.log", env=env)
     servers.append(server)
     try:
         yield server.start(), server.restart
@@ -107,10 +115,11 @@ def stored_fixture(versions):
 
     @pytest.fixture(scope="module", params=cases)
     def stored(request, tmp_path_factory, _servers):
-        """A server with the stored data, a function that restarts it, and its case."""
+        """A server with the stored data, a function that restarts it, its model server, and its case."""
         kind, version = cases[request.param]
-        with kind(tmp_path_factory.mktemp("stored"), version, _servers) as opened:
-            yield *opened, kind, version
+        folder = tmp_path_factory.mktemp("stored")
+        with serve_models() as models, kind(folder, version, _servers, stored_models.environment(models)) as opened:
+            yield *opened, models, kind, version
 
     return stored
 
@@ -221,7 +230,7 @@ class StoredDataChecks:
             assert [hit["id"] for hit in hits] == list(keys[:3])
 
     def test_a_divided_shard_is_searched_in_its_near_segments(self, stored, client):
-        server, _, kind, version = stored
+        server, *_, kind, version = stored
         name = stored_divided.NAME
         if version is None or version in VERSIONS_BEFORE_LEVEL_4:
             assert not client.has_collection(name)
@@ -235,6 +244,23 @@ class StoredDataChecks:
         # In a cluster, another node may have done the search.
         if kind is not cluster:
             assert 0 < (server.metric(visits) - before) / len(keys) < len(client.list_persistent_segments(name))
+
+    def test_a_change_of_model_goes_on_where_it_was(self, stored, client):
+        server, _, models, _, version = stored
+        name, texts = stored_models.NAME, [stored_models.text(key) for key in range(stored_models.ROWS)]
+        if version is None or version in VERSIONS_BEFORE_LEVEL_5:
+            assert not client.has_collection(name)
+            return
+        # The local model comes from the object store.
+        hits = client.search(name, ["kitten 1"], limit=20, output_fields=["text"])[0]
+        assert [hit["text"].split()[0] for hit in hits] == ["kitten"] * 20
+
+        done = run_holdfast("models", "switch", name, "--server", server.grpc_address, timeout=120)
+        assert done.returncode == 0, done.stderr
+        rows = client.query(name, "id >= 0", output_fields=["text", "vector"])
+        assert [(one["text"], list(one["vector"])) for one in rows] == [(one, vector(one, "digits")) for one in texts]
+        embedded_now = {text for *_, asked in models.seen for text in asked} & set(texts)
+        assert len(embedded_now) == stored_models.ROWS - stored_models.EMBEDDED
 
     def test_new_writes_join_the_old_ones(self, stored):
         server, restart, *_ = stored

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import stored_data
 import stored_divided
+import stored_models
 import stored_tenants
 import stored_texts
 from cluster import ALL_ROLES, run_cluster, share_folder
@@ -26,11 +27,12 @@ def check_etcd_version() -> None:
         sys.exit(f"etcd {OLDEST_ETCD} can't open the data of etcd {version}: put etcd {OLDEST_ETCD} first on the PATH")
 
 
-def store(uri: str) -> None:
-    """Stores the parts of the data that need no special settings."""
-    stored_data.store(uri)
-    stored_texts.store(uri)
-    stored_tenants.store(uri)
+def store(server: Server) -> None:
+    """Stores the parts of the data that have segments of the usual size."""
+    stored_data.store(server.uri)
+    stored_texts.store(server.uri)
+    stored_tenants.store(server.uri)
+    stored_models.store(server)
 
 
 def remove_division_settings(server: Server) -> None:
@@ -50,13 +52,13 @@ def pack(name: str, folder: Path, *entries: str) -> None:
     subprocess.run(["tar", "-cS", "-I", "xz -9e", "-f", archive, *entries], cwd=folder, check=True)
 
 
-def standalone_and_backup(folder: Path, commit: str) -> None:
+def standalone_and_backup(folder: Path, commit: str, env: dict[str, str]) -> None:
     """The data directory of a server that was killed, and a place with a backup of it."""
-    server = Server(folder / "data", folder / "log", env=INDEXES | stored_divided.ENV).start()
+    server = Server(folder / "data", folder / "log", env=env).start()
     try:
         stored_divided.store(server.uri, server.data_dir / "objects")
         remove_division_settings(server)
-        store(server.start().uri)
+        store(server.start())
         backup = ("backup", "create", "all", "--to", str(folder / "backups"), "--server", server.grpc_address)
         run_holdfast(*backup, timeout=120).check_returncode()
     finally:
@@ -65,20 +67,20 @@ def standalone_and_backup(folder: Path, commit: str) -> None:
     pack(f"backup-{commit}", folder / "backups", ".")
 
 
-def cluster(folder: Path, commit: str) -> None:
+def cluster(folder: Path, commit: str, env: dict[str, str]) -> None:
     """What is left of a cluster whose processes were killed."""
 
     def prepare(cluster):
         share_folder(cluster)
         for node in cluster.nodes:
-            node.env |= INDEXES | stored_divided.ENV
+            node.env |= env
 
     with run_cluster(folder, ALL_ROLES, [], prepare, patient=False) as running:
         stored_divided.store(running.nodes[0].uri, folder / "objects")
         for node in running.nodes:
             remove_division_settings(node)
         running.start_missing()
-        store(running.nodes[0].uri)
+        store(running.nodes[0])
         for node in running.nodes:
             node.kill9()
         running.etcd.stop()
@@ -88,5 +90,5 @@ def cluster(folder: Path, commit: str) -> None:
 if __name__ == "__main__":
     check_etcd_version()
     for make in (standalone_and_backup, cluster):
-        with tempfile.TemporaryDirectory() as scratch:
-            make(Path(scratch), sys.argv[1])
+        with tempfile.TemporaryDirectory() as scratch, stored_models.stalling_models(Path(scratch)) as models:
+            make(Path(scratch), sys.argv[1], INDEXES | stored_divided.ENV | models)
