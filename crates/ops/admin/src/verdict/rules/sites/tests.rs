@@ -1,7 +1,7 @@
 //! Tests what the plans of other sites mean for the verdict, and the commands that it prints.
 
 use holdfast_node_api::coordinator::CopiesReport;
-use holdfast_region::{LastRecord, SiteCollection};
+use holdfast_region::{LastRecord, Partner, SiteCollection};
 use holdfast_settings::{Config, Kind};
 
 use super::*;
@@ -127,15 +127,24 @@ fn the_failover_fits_the_groups_and_the_release_of_the_site() {
 
 #[test]
 fn a_failover_to_a_site_that_the_primary_did_not_wait_for_is_forced() {
-    let waiting_for = |partner: &str| {
-        command(judged(|east, _| {
+    let is_forced = |partner: &str, heard: Option<&str>| {
+        let verdict = judged(|east, west| {
             let protection = &mut east.groups[0].protection;
             protection.synchronous = serde_json::from_str(r#""wait""#).unwrap();
             protection.partner = partner.to_owned();
-        }))
+            west.groups[0].protection.last_partner = Some(Partner {
+                term: 1,
+                generation: 1,
+                site: heard.map(str::to_owned),
+            });
+        });
+        command(verdict).contains("--force")
     };
-    assert!(waiting_for("north").contains("--force"));
-    assert!(!waiting_for("west").contains("--force"));
+    assert!(is_forced("north", Some("north")));
+    assert!(!is_forced("west", Some("west")));
+    // The site has not yet heard that the primary waits for it.
+    assert!(is_forced("west", None));
+    assert!(is_forced("west", Some("north")));
 }
 
 #[test]
