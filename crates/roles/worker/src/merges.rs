@@ -129,8 +129,8 @@ impl WorkerService {
         let is_dividing = dividing.is_some();
         let needed = memory::of_merge(&meta.schema, &sources);
         // Narrow rows take more memory than disk. A merge that drops most of them must not wait for that.
-        let stored: u64 = sources.iter().map(SegmentEntry::uncompressed_bytes).sum();
-        let mut memory = self.reserve_for_merge(needed.min(stored)).await?;
+        let source_bytes: u64 = sources.iter().map(SegmentEntry::uncompressed_bytes).sum();
+        let mut memory = self.reserve_for_merge(needed.min(source_bytes)).await?;
         let segments = match self.open_sources(store, &sources, &meta).await {
             Ok(segments) => segments,
             Err(failure) => {

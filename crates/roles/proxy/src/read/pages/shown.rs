@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use async_trait::async_trait;
 use futures::future::join_all;
 use holdfast_node_api::RecentQueries;
-use holdfast_proto::internal::node::{QueryEffort, QueryEfforts, QueryHashes};
+use holdfast_proto::internal::node::{QueryHashes, QueryPage, QueryPages};
 use holdfast_segment::Hit;
 use holdfast_types::{Failure, Timestamp};
 use parking_lot::Mutex;
@@ -126,18 +126,17 @@ fn drop_outdated(pages: &mut Vec<Page>) {
 
 #[async_trait]
 impl RecentQueries for ShownPages {
-    async fn efforts(&self, request: &QueryHashes) -> Result<QueryEfforts, Failure> {
-        let to_wire = |page: Page| QueryEffort {
-            hash: page.query,
-            page: page.number,
+    async fn pages(&self, request: &QueryHashes) -> Result<QueryPages, Failure> {
+        let to_wire = |page: Page| QueryPage {
+            query: page.query,
+            number: page.number,
             read_at: page.read_at.0,
             written_at: page.written_at.0,
             hits: page.hits.into(),
-            ..QueryEffort::default()
         };
         let pages = request.hashes.iter().flat_map(|query| self.of(*query));
-        Ok(QueryEfforts {
-            efforts: pages.map(to_wire).collect(),
+        Ok(QueryPages {
+            pages: pages.map(to_wire).collect(),
         })
     }
 }
@@ -164,17 +163,17 @@ pub(super) async fn before(
     let proxies = others.into_iter().flatten().chain([proxy.recent_queries()]);
     let ask = |proxy: Arc<dyn RecentQueries>| {
         let request = &request;
-        async move { timeout(WAIT_MAX, proxy.efforts(request)).await }
+        async move { timeout(WAIT_MAX, proxy.pages(request)).await }
     };
     for answer in join_all(proxies.map(ask)).await {
         let Ok(Ok(answer)) = answer else {
             tracing::debug!(?answer, "another proxy did not name its recent pages");
             continue;
         };
-        for page in answer.efforts.into_iter().filter(|it| it.page < number) {
-            found.entry(page.hash).or_default().push(Page {
-                query: page.hash,
-                number: page.page,
+        for page in answer.pages.into_iter().filter(|it| it.number < number) {
+            found.entry(page.query).or_default().push(Page {
+                query: page.query,
+                number: page.number,
                 read_at: Timestamp(page.read_at),
                 written_at: Timestamp(page.written_at),
                 hits: page.hits.into(),
