@@ -161,7 +161,7 @@ pub fn cause(status: &Status) -> Option<Cause> {
     named.map(|(cause, _)| *cause)
 }
 
-/// Whether a failure comes from a server that names every [`Cause`], as releases after 0.6.0 do.
+/// Whether a failure comes from a server that names every [`Cause`], as 0.7.0 and later do.
 #[must_use]
 pub fn names_causes(status: &Status) -> bool {
     status.extra_info.contains_key(CAUSE)

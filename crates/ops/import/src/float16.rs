@@ -71,7 +71,7 @@ fn check_server(server: &Server) -> anyhow::Result<()> {
     let answer = Handle::current().block_on(server.ask(trial))?;
     ensure!(
         answer.is_err_and(|refused| refused.words_of_older_server().is_empty()),
-        "--float16: this server would store 32 bits, because only Holdfast after 0.6.0 knows {STORED_AS}. Upgrade it, or leave the flag out"
+        "--float16: this server would store 32 bits, because only Holdfast 0.7.0 and later know {STORED_AS}. Upgrade it, or leave the flag out"
     );
     Ok(())
 }

@@ -153,7 +153,7 @@ async fn check_server(at: Collection<'_>) -> anyhow::Result<()> {
     match complete(at).await? {
         Ok(_) => Ok(()),
         Err(refused) if is_too_old(&refused) => bail!(
-            "this server can't keep a replaced collection, as releases after 0.6.0 do: upgrade it, or add --drop-replaced, which drops {} with its snapshots",
+            "this server can't keep a replaced collection, as 0.7.0 and later do: upgrade it, or add --drop-replaced, which drops {} with its snapshots",
             at.name
         ),
         Err(refused) => Err(refused.into()),
