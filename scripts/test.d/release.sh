@@ -69,10 +69,15 @@ need_prometheus() {
     from_debian_14 prometheus "prometheus promtool" prometheus promtool
 }
 
+# The caller puts target/compose/bin on the PATH.
+need_compose() {
+    from_conda compose docker-compose docker-compose=5.5.1
+}
+
 # The alerts and the dashboard in a real Prometheus. The tests mostly wait, so those of one file run side by side.
 monitoring() {
-    local PATH=$PATH:$target/prometheus/bin
-    need_prometheus || return 1
+    local PATH=$PATH:$target/prometheus/bin:$target/compose/bin
+    need_prometheus && need_compose || return 1
     e2e -n 4 --dist load tests/e2e/external/test_monitoring.py tests/e2e/standalone/test_deployment_files.py
 }
 
@@ -82,7 +87,7 @@ docker_tests() {
     if ! docker info > /dev/null 2>&1; then
         echo "no Docker engine runs, so the tests start one from packages, and make its images from packages too"
         from_debian_14 docker "dockerd docker-buildx" docker.io docker-cli docker-buildx containerd &&
-            from_conda compose docker-compose docker-compose=5.5.1 && need_prometheus || return 1
+            need_compose && need_prometheus || return 1
         type -P runc tini-static iptables debootstrap || debian runc tini iptables debootstrap || return 1
     fi
     .venv/bin/python -m pytest -c tests/pytest.ini --rootdir tests --timeout 1200 "$@"

@@ -1,6 +1,7 @@
 """A real Prometheus watches real failures. The rules are the shipped ones, so each test waits as long as they do."""
 
 import contextlib
+import itertools
 
 import pytest
 from cluster import ALL_ROLES, run_cluster
@@ -155,13 +156,20 @@ def use_everything(client: MilvusClient, first: int) -> None:
 
 
 def wait_for_data(prometheus: Prometheus, queries: list, server, instance: str = ".*") -> None:
-    """Uses a server until each of these queries has had data."""
+    """Uses a server until each of these queries has had data. A rate needs two scrapes, with work between them."""
+    firsts = itertools.count(400, 400)
+
+    def all_have_data() -> bool:
+        nonlocal queries
+        use_everything(client, next(firsts))
+        queries = prometheus.without_data(queries, instance)
+        return not queries
+
     with contextlib.closing(MilvusClient(server.uri, dedicated=True)) as client:
-        for round_number in range(1, 12):
-            use_everything(client, first=400 * round_number)
-            if not (queries := prometheus.without_data(queries, instance)):
-                return
-    pytest.fail("no data for:\n" + "\n".join(map(str, queries)))
+        try:
+            wait_until("each query has data", all_have_data, timeout=120, interval=2)
+        except TimeoutError:
+            pytest.fail("no data for:\n" + "\n".join(map(str, queries)))
 
 
 @pytest.mark.parametrize("cluster", ["second bucket"], indirect=True)
