@@ -14,7 +14,7 @@ from server import PROJECT
 from shell import Shell
 from shell import shell as shell
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.process, pytest.mark.slow, pytest.mark.timeout(600)]
 
 #: Each package with the place of its pages, below /usr/share. No two have the same generator.
 MANUALS = {

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from server import PROJECT
 
-pytestmark = pytest.mark.timeout(900)
+pytestmark = [pytest.mark.process, pytest.mark.timeout(900)]
 
 FILES = {
     "Cargo.toml": """
