@@ -110,11 +110,15 @@ impl Progress {
     pub fn status(&self) -> Option<Status> {
         let mut status = Status::default();
         for (task, backlog) in self.tasks.lock().as_ref()? {
-            let lag = match task {
-                Task::Files => &mut status.files_lag,
-                _ => &mut status.lag,
-            };
-            *lag = (*lag).max(backlog.since.map_or(Duration::ZERO, |at| at.elapsed()));
+            let waited = backlog.since.map_or(Duration::ZERO, |at| at.elapsed());
+            if *task != Task::Files {
+                status.lag = status.lag.max(waited);
+            }
+            // The task that copies files learns of a flush from the one that copies definitions, so
+            // files also wait while that one is behind.
+            if matches!(task, Task::Files | Task::Definitions) {
+                status.files_lag = status.files_lag.max(waited);
+            }
             let problem = backlog.problem.iter();
             status
                 .problems
@@ -321,4 +325,27 @@ impl Progress {
 /// Counts a period that can't be restored from the second bucket.
 pub(super) fn count_gap() {
     counter!("holdfast_second_bucket_gaps_total").increment(1);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn files_wait_for_definitions_but_not_for_records() {
+        let second = Duration::from_secs(1);
+        // The task that is behind, the lag, and the lag of the files.
+        for (task, lag, files_lag) in [
+            (Task::Files, Duration::ZERO, second),
+            (Task::Definitions, second, second),
+            (Task::Records(ChannelId(0)), second, Duration::ZERO),
+        ] {
+            let progress = Progress::default();
+            *progress.tasks.lock() = Some(BTreeMap::new());
+            progress.behind(task);
+            tokio::time::advance(second).await;
+            let status = progress.status().unwrap();
+            assert_eq!((status.lag, status.files_lag), (lag, files_lag), "{task:?}");
+        }
+    }
 }
