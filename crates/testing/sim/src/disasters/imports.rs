@@ -70,14 +70,18 @@ impl Export {
         let mut contents = cx.model.contents(table, &view);
         contents.retain(|item, _| match item {
             Item::Row(key) | Item::Note(key) => partition_of(*key) == 0,
-            Item::Partition(_) => false,
-            Item::Field(_) | Item::Named(_) => true,
+            Item::Partition(_) | Item::Named(_) => false,
+            Item::Field(_) => true,
         });
         Ok(Self { file, contents })
     }
 
-    /// Replaces a collection by the exported rows.
-    async fn replace(self, cx: &Context, target: &Target, flags: &[&str]) -> Done {
+    /// Replaces a collection by the exported rows. Its properties are not in the file, and stay as they are.
+    async fn replace(mut self, cx: &Context, target: &Target, flags: &[&str]) -> Done {
+        let view = View::between(target.began, now());
+        let mut kept = cx.model.contents(&target.table, &view);
+        kept.retain(|item, _| matches!(item, Item::Named(_)));
+        self.contents.extend(kept);
         let import = ["import", &self.file, "--collection", &target.name];
         let args = [&import[..], &["--replace", "--yes"], flags].concat();
         let done = cx.replace(target, self.contents, &args).await;
