@@ -39,6 +39,24 @@ impl Partner {
                 .map(|it| it.name.clone()),
         }
     }
+
+    /// Why the standby site named `standby` may lack acknowledged writes. A failover to it then needs
+    /// `--force`. `is_synchronous` says whether its settings ask for synchronous replication.
+    pub fn why_writes_may_be_missing(&self, standby: &str, is_synchronous: bool) -> Option<String> {
+        match &self.site {
+            Some(site) if site == standby => None,
+            // The failover would leave behind writes that the partner has.
+            Some(site) => Some(format!(
+                "the primary waited for {site}: run the failover at {site}"
+            )),
+            // The primary may be asynchronous by its settings. Then it never waits for a site, and
+            // every failover would need `--force`.
+            None if !is_synchronous => None,
+            None => {
+                Some("the primary waited for no standby site: bring it back if you can".to_owned())
+            }
+        }
+    }
 }
 
 fn key_of(group: &Group) -> String {
@@ -95,34 +113,14 @@ impl Region {
         let Some(last) = heard.into_iter().max_by_key(|it| it.generation) else {
             return Ok(());
         };
-        let me = topology.site(topology.me).map(|site| site.name.as_str());
+        let me = topology.site(topology.me).map_or("", |site| &site.name);
         let is_synchronous = self.fence.policy.is_synchronous();
-        let Some(why) = why_writes_may_be_missing(last.site.as_deref(), me, is_synchronous) else {
+        let Some(why) = last.why_writes_may_be_missing(me, is_synchronous) else {
             return Ok(());
         };
         Err(Failure::invalid(format!(
             "this site may lack acknowledged writes, because {why}. To go on without those writes until they are salvaged, add --force"
         )))
-    }
-}
-
-/// Why the site named `me` may lack acknowledged writes, if the primary last waited for `partner`.
-/// `is_synchronous` is the setting of this site.
-fn why_writes_may_be_missing(
-    partner: Option<&str>,
-    me: Option<&str>,
-    is_synchronous: bool,
-) -> Option<String> {
-    match partner {
-        Some(site) if me == Some(site) => None,
-        // A failover here would leave behind writes that the partner has.
-        Some(site) => Some(format!(
-            "the primary waited for {site}: run the failover at {site}"
-        )),
-        // The primary may be asynchronous by its settings. Then it never waits for a site, and every
-        // failover would need `--force`.
-        None if !is_synchronous => None,
-        None => Some("the primary waited for no standby site: bring it back if you can".to_owned()),
     }
 }
 
@@ -170,7 +168,12 @@ mod tests {
             ("replication is asynchronous", None, false, false),
         ];
         for (name, partner, is_synchronous, is_refused) in rows {
-            let why = why_writes_may_be_missing(partner, Some("west"), is_synchronous);
+            let heard = Partner {
+                term: 1,
+                generation: 1,
+                site: partner.map(str::to_owned),
+            };
+            let why = heard.why_writes_may_be_missing("west", is_synchronous);
             assert_eq!(why.is_some(), is_refused, "{name}");
         }
     }

@@ -220,10 +220,7 @@ fn compare(led: &[&GroupStatus], other: &SiteStatus) -> Option<Findings> {
 
 /// The command that makes `other` the primary of these groups.
 fn failover(groups: &[&GroupStatus], other: &SiteStatus) -> String {
-    let is_refused = |it: &&GroupStatus| {
-        it.wants_synchronous() && (!waits_for(it, other) || has_heard_of_another_partner(other, it))
-    };
-    let force = if groups.iter().any(is_refused) {
+    let force = if groups.iter().any(|it| needs_force(it, other)) {
         " --force"
     } else {
         ""
@@ -264,12 +261,15 @@ fn waits_for(ours: &GroupStatus, other: &SiteStatus) -> bool {
     ours.protection.is_synchronous && ours.protection.partner == other.site
 }
 
-/// Whether the site `other` has last heard that the primary of a group does not wait for it. A site
-/// learns of a new pairing only when it next asks the primary, and refuses a failover until then.
-fn has_heard_of_another_partner(other: &SiteStatus, ours: &GroupStatus) -> bool {
+/// Whether the site `other` would refuse a failover of a group without `--force`.
+fn needs_force(ours: &GroupStatus, other: &SiteStatus) -> bool {
+    let is_synchronous = ours.wants_synchronous();
+    // A site decides by what it has last heard, and learns of a new pairing only when it next asks
+    // the primary.
     let theirs = other.groups.iter().find(|it| it.group == ours.group);
     let heard = theirs.and_then(|it| it.protection.last_partner.as_ref());
-    heard.is_some_and(|it| it.site.as_ref() != Some(&other.site))
+    let objection = heard.and_then(|it| it.why_writes_may_be_missing(&other.site, is_synchronous));
+    objection.is_some() || (is_synchronous && !waits_for(ours, other))
 }
 
 /// Returns how many seconds of a replication group's writes the site `other` lacks, or `None` if
