@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import random
 import socket
 import subprocess
 import time
@@ -16,12 +17,18 @@ from holdfast.binary import environment, path_of_binary
 #: The proxy is a process of its own, so that each call crosses the network.
 ROLES_OF_NODES = ("log-node", "log-node", "log-node", "coordinator,stream-node,query-node,worker", "proxy")
 START_SECONDS = 300
+#: Below the range for outgoing connections, one of which could take a port before its node listens.
+PORTS = range(20_000, 32_000)
 
 
-def free_address() -> str:
-    """An address of this machine at which nothing listens."""
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return f"127.0.0.1:{listener.getsockname()[1]}"
+def free_addresses() -> Iterator[str]:
+    """Yields different addresses of this machine at which nothing listens."""
+    for port in random.SystemRandom().sample(PORTS, len(PORTS)):
+        try:
+            socket.create_server(("127.0.0.1", port)).close()
+        except OSError:
+            continue
+        yield f"127.0.0.1:{port}"
 
 
 @contextmanager
@@ -53,7 +60,8 @@ def wait_until_ready(url: str, log: Path) -> None:
 @contextmanager
 def cluster(folder: Path, variables: Mapping[str, str]) -> Iterator[str]:
     """Runs etcd and the nodes, which get these environment variables. Yields the address for clients."""
-    etcd, peer, clients = f"http://{free_address()}", f"http://{free_address()}", free_address()
+    addresses = free_addresses()
+    etcd, peer, clients = f"http://{next(addresses)}", f"http://{next(addresses)}", next(addresses)
     variables = {
         **environment(),
         **variables,
@@ -74,10 +82,10 @@ def cluster(folder: Path, variables: Mapping[str, str]) -> Iterator[str]:
 
         logs_by_check = {}
         for number, roles in enumerate(ROLES_OF_NODES):
-            name, http = f"node-{number}", free_address()
+            name, http = f"node-{number}", next(addresses)
             command = [str(path_of_binary()), "server", f"--roles={roles}", f"--node={name}", f"--zone=zone-{number}"]
             command += [f"--etcd={etcd}", f"--data-dir={folder / name}", f"--http-address={http}"]
-            command += [f"--log-node-address={free_address()}", f"--rpc-address={free_address()}"]
+            command += [f"--log-node-address={next(addresses)}", f"--rpc-address={next(addresses)}"]
             command += [f"--grpc-address={clients}"]
             log = logs_by_check[f"http://{http}/readyz"] = folder / f"{name}.log"
             processes.enter_context(running(command, variables, log))
