@@ -154,6 +154,8 @@ def run(options: argparse.Namespace, milvus: Path | None, postgres: Path | None,
             stack.enter_context(engine.serving(workload))
         for engine in chosen:
             engine.load(workload)
+        engines.settle(chosen, lambda engine: measure.search_by_target(engine, workload, options.recall))
+        for engine in chosen:
             if "exact" in options.cases and isinstance(engine.client, clients.Milvus):
                 engine.client.add_flat(workload.vectors[: workload.rows])
         os.sync()

@@ -22,8 +22,8 @@ from workload import Workload
 
 #: The calls of one turn.
 CALLS = 100
-#: Merges, the final choice of `AUTOINDEX` and the first scrub begin within this time after a load.
-SETTLING_SECONDS = 75
+#: Holdfast learns the effort for each kind of search from this many calls, as the peers are tuned before their turns.
+LEARNING_CALLS = 1_000
 #: The purpose of the files below a folder of this name, in Holdfast and in Qdrant Edge.
 PURPOSES = {
     "rows": {"data", "del", "vector_storage", "payload_storage"},
@@ -58,6 +58,11 @@ class Application:
         if case.call != "search" and recall < 1:
             raise SystemExit(f"{engine.name} has answered a {case.call} wrongly")
         return {"cpu": 1e3 * cpu / len(numbers), "latency": 1e3 * elapsed / len(numbers), "recall": recall}
+
+    def teach(self, engine: engines.Engine, case: Case, first: int) -> None:
+        """Makes the searches from which Holdfast learns. Their numbers begin at `first`."""
+        for number in range(first, first + LEARNING_CALLS):
+            _store(engine).nearest(self._queries[number % len(self._queries)], case.condition(number))
 
     def tune(self, engine: engines.Engine, case: Case, recall: float) -> None:
         """Warms the engine up, and gives it the cheapest effort that reaches the recall."""
@@ -94,28 +99,28 @@ class Application:
 def run(options: argparse.Namespace, postgres: Path | None) -> None:
     """Prints the tables, and writes them and all rounds to the results folder."""
     workload = Workload(options.data, options.rows, options.queries, 0, options.hard)
-    if workload.rows < (rows_min := (options.rounds + 1) * CALLS * PASSAGES_PER_FILE):
+    measured_calls = (options.rounds + 1) * CALLS
+    if workload.rows < (rows_min := measured_calls * PASSAGES_PER_FILE):
         raise SystemExit(f"{options.rounds} rounds delete {rows_min} rows: use more --rows or fewer --rounds")
-    application = Application(workload)
+    application, cases = Application(workload), documents.cases(workload.rows)
     chosen = list(_engines(options, postgres))
     results: dict[str, Any] = {"load": {}, "cases": {}}
     with contextlib.ExitStack() as stack:
-        loaded: dict[engines.Engine, float] = {}
         for engine in chosen:
             stack.enter_context(engine.serving(workload))
             engine.load(workload)
-            loaded[engine] = engine.cpu_seconds()
-        time.sleep(SETTLING_SECONDS)
-        engines.wait_until_idle(chosen)
-        for engine, before in loaded.items():
-            seconds = engine.notes["build_cpu_seconds"] + engine.cpu_seconds() - before
+        engines.settle(chosen, lambda engine: application.teach(engine, cases["search"], measured_calls))
+        for engine in chosen:
             sizes = {f"{purpose}, MiB": size / 2**20 for purpose, size in _stored_bytes(engine).items()}
-            results["load"][engine.name] = {"CPU time, s": seconds, **sizes}
-        for label, case in documents.cases(workload.rows).items():
+            results["load"][engine.name] = {"CPU time, s": engine.notes["build_cpu_seconds"], **sizes}
+        for label, case in cases.items():
             turns: dict[str, list[dict[str, float]]] = {engine.name: [] for engine in chosen}
             results["cases"][label] = turns
             for engine in chosen:
+                if case.call == "search" and not engine.is_peer:
+                    application.teach(engine, case, measured_calls)
                 application.tune(engine, case, options.recall)
+            engines.wait_until_idle(chosen)
             for number in range(1, options.rounds + 1):
                 for engine in chosen:
                     numbers = range(number * CALLS, (number + 1) * CALLS)

@@ -13,7 +13,7 @@ import shutil
 import signal
 import subprocess
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -26,6 +26,8 @@ from workload import EF_CONSTRUCTION, TEXT_BYTES, M, Workload
 
 #: A server that uses more cores than this without requests still has work to do.
 IDLE_CORES_MAX = 0.2
+#: Holdfast's last merges, its denser graphs and its first scrub begin within this time after a load and the first searches.
+SETTLING_SECONDS = 130
 
 
 class Engine(abc.ABC):
@@ -317,6 +319,20 @@ def wait_until_idle(engines: list[Engine]) -> list[float]:
         if time.monotonic() > deadline:
             raise SystemExit(f"{engines[idle.index(max(idle))].name} stays busy without requests")
     return idle
+
+
+def settle(engines: list[Engine], search: Callable[[Engine], object]) -> None:
+    """Calls `search` for each Holdfast, and waits for the work that follows. That work counts as part of its build.
+
+    Holdfast builds denser graphs only for a collection that is searched. They would otherwise be built during some turn.
+    """
+    own = [engine for engine in engines if not engine.is_peer]
+    for engine in own:
+        search(engine)
+    time.sleep(SETTLING_SECONDS)
+    wait_until_idle(engines)
+    for engine in own:
+        engine.notes["build_cpu_seconds"] = engine.cpu_seconds()
 
 
 def _output(*command: str | Path) -> str:

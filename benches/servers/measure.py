@@ -47,6 +47,14 @@ class Effort:
     recall: float
 
 
+def search_by_target(engine: Engine, workload: Workload, recall: float) -> None:
+    """Sends each query to Holdfast once, with a recall target."""
+    client = engine.client
+    client.mode, client.recall = TARGET, recall
+    for query, vector in enumerate(workload.queries):
+        client.search(Search(), query, vector[None])
+
+
 def tune(engine: Engine, workload: Workload, search: Search, wanted: float) -> Effort | None:
     """The cheapest mode, with the smallest `ef` whose recall is at least `wanted`. None if there is none."""
     client, single = engine.client, Search(search.limit, search.percent)
