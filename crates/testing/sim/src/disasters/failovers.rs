@@ -372,6 +372,7 @@ async fn failover(cx: Context) -> Done {
                 fork = Some(Fork::begin(&cx));
             }
             take_over(&cx, &old, &new, is_lossless).await?;
+            cx.disasters.past.forget_answers_since(began);
             drop(alone);
             if promise.source() == new.name
                 && let Ok(client) = cx.client_at(new.index)

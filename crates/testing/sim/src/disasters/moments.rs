@@ -76,6 +76,18 @@ pub(super) struct Past {
     pub(super) refilled: Periods,
 }
 
+impl Past {
+    /// Forgets what a replaced synchronous primary has answered for the moments from `time` on. Only
+    /// its Strong reads wait for the partner, so those answers may have writes that it never
+    /// acknowledged, and that its successor lacks.
+    pub(super) fn forget_answers_since(&self, time: Duration) {
+        let moments = self.moments.borrow();
+        for moment in moments.iter().filter(|moment| moment.view.to >= time) {
+            moment.answers.borrow_mut().clear();
+        }
+    }
+}
+
 /// Periodically records a moment, for later reads and restores.
 pub(super) async fn record(cx: Context) {
     let past = &cx.disasters.past;
