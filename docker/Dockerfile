@@ -4,7 +4,7 @@
 #   docker build -f docker/Dockerfile -t holdfast .
 #   docker run -p 19530:19530 -p 9091:9091 -v holdfast:/var/lib/holdfast -v backups:/backups holdfast
 # `scripts/package image` builds it too, with a finished binary instead of the stage `build`.
-ARG RUST=rust:1.95.0-slim-bookworm
+ARG RUST=rust:1.100.1-slim-bookworm
 
 FROM ${RUST} AS build
 SHELL ["/bin/bash", "-o", "pipefail", "-c"]

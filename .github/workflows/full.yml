@@ -14,7 +14,7 @@ jobs:
     runs-on: ubuntu-24.04
     # The tests install Debian's packages, make network namespaces and mount small disks.
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       options: --privileged --init
     timeout-minutes: 150
     steps:
@@ -22,6 +22,9 @@ jobs:
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$PWD"
+      - uses: actions/setup-node@v6
+        with:
+          node-version-file: tests/node/package.json
       - run: rustup toolchain install
       - run: .ci/run full
 
@@ -50,6 +53,9 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
+      - uses: actions/setup-node@v6
+        with:
+          node-version-file: tests/node/package.json
       - name: Install what the scripts and the tests need
         run: |
           brew install bash coreutils gnu-sed cargo-deny cargo-nextest etcd poppler xz

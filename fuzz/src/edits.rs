@@ -23,7 +23,7 @@ pub fn file(valid: &[u8], input: &[u8], repair: impl Fn(&mut Vec<u8>)) -> Vec<u8
 }
 
 fn edited(mut bytes: Vec<u8>, edits: &[u8]) -> Vec<u8> {
-    for edit in edits.chunks_exact(8) {
+    for edit in edits.as_chunks::<8>().0 {
         if bytes.is_empty() {
             break;
         }

@@ -119,11 +119,14 @@ make_venv() {
 
 # The Milvus SDK for Node, Azurite and the checkers of the console, in the versions of package-lock.json.
 node_packages() {
-    { command -v node && command -v npm; } > /dev/null || debian nodejs npm || return 1
+    command -v npm > /dev/null || {
+        echo "npm is not on the PATH: install Node.js 26 or newer from https://nodejs.org" >&2
+        return 1
+    }
     local lock=tests/node/package-lock.json installed=tests/node/node_modules/installed.lock
     if ! cmp -s "$lock" "$installed"; then
-        # Debian's npm fails on the `overrides` of package.json.
-        npx --yes npm@10.9.2 ci --loglevel error --prefix tests/node || return 1
+        # This refuses a Node.js that is older than `engines` in package.json.
+        npm ci --loglevel error --prefix tests/node || return 1
         cp "$lock" "$installed"
     fi
     node --version

@@ -268,7 +268,7 @@ impl Gate {
             .access
             .prepare(&hash, options.reset_root_password)
             .await?;
-        Ok(Some(password).filter(|_| is_set && configured.is_none()))
+        Ok((is_set && configured.is_none()).then_some(password))
     }
 
     /// Hashes a password.

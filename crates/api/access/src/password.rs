@@ -3,7 +3,7 @@
 
 use argon2::{
     Argon2,
-    password_hash::{PasswordHash, PasswordHasher, PasswordVerifier, SaltString},
+    password_hash::{PasswordHasher, PasswordVerifier, phc::PasswordHash},
 };
 use holdfast_types::Failure;
 
@@ -18,8 +18,8 @@ const NOBODY: &str =
 /// Never for a password that [`crate::names::check_password`] accepts.
 pub fn hash(password: &str) -> Result<String, Failure> {
     let failed = |e| Failure::internal(format!("a password can't be hashed: {e}"));
-    let salt = SaltString::encode_b64(&rand::random::<[u8; 16]>()).map_err(failed)?;
-    let hash = Argon2::default().hash_password(password.as_bytes(), &salt);
+    let salt = rand::random::<[u8; 16]>();
+    let hash = Argon2::default().hash_password_with_salt(password.as_bytes(), &salt);
     Ok(hash.map_err(failed)?.to_string())
 }
 

@@ -35,10 +35,7 @@ impl Hlc {
             let next = now.max(last.saturating_add(1));
             next.saturating_add(Timestamp(next).is_time().into())
         };
-        let before = self
-            .last
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |last| Some(rise(last)))
-            .unwrap_or_else(|last| last);
+        let before = self.last.update(Ordering::SeqCst, Ordering::SeqCst, rise);
         Timestamp(rise(before))
     }
 

@@ -246,6 +246,10 @@ impl Loaded {
 }
 
 /// The cryptography of all connections.
+#[expect(
+    deprecated,
+    reason = "rustls deprecates ring for its lack of post-quantum key exchange, but the alternative is a second, large C library"
+)]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

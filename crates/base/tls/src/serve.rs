@@ -28,13 +28,11 @@ type Serving = BoxFuture<'static, Result<(), Error>>;
 
 impl Listener {
     /// Answers requests until `stop` resolves and those in progress have ended.
-    #[must_use]
     pub fn serve(self, router: Router, stop: Stop) -> Serving {
         Box::pin(router.serve_with_incoming_shutdown(self.boxed(), stop))
     }
 
     /// Like [`Listener::serve`], but `handler` does its own routing.
-    #[must_use]
     pub fn serve_handler(self, server: Server, handler: Handler, stop: Stop) -> Serving {
         serve_handler(server, handler, self.boxed(), stop)
     }
@@ -42,7 +40,6 @@ impl Listener {
 
 impl Connection {
     /// Like [`Listener::serve_handler`]. It also ends when the connection is closed.
-    #[must_use]
     pub fn serve_handler(mut self, server: Server, handler: Handler, stop: Stop) -> Serving {
         // The server stops when there are no more connections.
         let rest = stream::pending().take_until(self.dropped());

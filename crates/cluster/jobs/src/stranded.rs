@@ -1,7 +1,7 @@
 //! Fails the jobs of a site that is no longer their primary. Only imports move to the new primary.
 //! Any other job would keep its caller waiting, and then take effect at a failback, however late.
 
-use std::{convert::Infallible, sync::Arc};
+use std::sync::Arc;
 
 use futures::StreamExt;
 use holdfast_meta::{Catalog, Job, Work, topology::Topology};
@@ -30,7 +30,7 @@ async fn follow(
     catalog: &Arc<Catalog>,
     clock: &Arc<dyn Clock>,
     executors: &[Arc<dyn Executor>],
-) -> Result<Infallible, Failure> {
+) -> Result<!, Failure> {
     loop {
         catalog
             .wait_for_topology(|now| homes(now).contains(&false))

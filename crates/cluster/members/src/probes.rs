@@ -5,7 +5,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    convert::Infallible,
     sync::Arc,
     time::Duration,
 };
@@ -83,7 +82,7 @@ pub struct Monitor {
 
 impl Monitor {
     /// Keeps the findings up to date, from the moment at which this process is registered.
-    pub async fn run(self) -> Infallible {
+    pub async fn run(self) -> ! {
         let (sender, results) = watch::channel(Results::new());
         tokio::select! {
             never = self.keep_probing(sender) => never,
@@ -91,7 +90,7 @@ impl Monitor {
         }
     }
 
-    async fn keep_probing(&self, results: watch::Sender<Results>) -> Infallible {
+    async fn keep_probing(&self, results: watch::Sender<Results>) -> ! {
         let mut members = self.members.clone();
         let mut addresses = BTreeSet::new();
         let mut known_reports = BTreeSet::new();
@@ -202,7 +201,7 @@ impl Monitor {
             .unwrap_or_else(|_| Err(format!("no answer within {SILENCE_MAX:?}")))
     }
 
-    async fn keep_judging(&self, mut results: watch::Receiver<Results>) -> Infallible {
+    async fn keep_judging(&self, mut results: watch::Receiver<Results>) -> ! {
         let mut members = self.members.clone();
         let mut probed_by = self.probed_by.clone();
         let join_deadline = Instant::now() + JOIN_WAIT_MAX;

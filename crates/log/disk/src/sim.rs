@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use crate::disk::{Disk, DiskFile, Space};
 use inode::{BLOCK, Content, Inode};

@@ -85,7 +85,8 @@ impl FileIndex {
         if !(1..COUNT_MAX).contains(&u64_at(head, 24)) {
             return Err("invalid number of the next batch");
         }
-        let ranges = body.chunks_exact(RANGE_LEN).map(range);
+        let (rows, _) = body.as_chunks::<RANGE_LEN>();
+        let ranges = rows.iter().map(|row| range(row));
         Ok(Self {
             file_seq,
             next_seq: u64_at(head, 24),

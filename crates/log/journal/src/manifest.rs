@@ -146,13 +146,14 @@ impl LogManifest {
         if rows.len() as u64 != count * PART_LEN as u64 {
             return Err("contradicts its length".to_owned());
         }
-        let part = |row: &[u8]| ManifestPart {
+        let part = |row: &[u8; PART_LEN]| ManifestPart {
             first: Lsn(u64_at(row, 0)),
             last: Lsn(u64_at(row, 8)),
             bytes: u64_at(row, 16),
             digest: array_at(row, 24),
         };
-        let parts = rows.chunks_exact(PART_LEN).map(part).collect();
+        let (rows, _) = rows.as_chunks::<PART_LEN>();
+        let parts = rows.iter().map(part).collect();
         Self::new(segment, parts).map_err(|e| e.problem)
     }
 }

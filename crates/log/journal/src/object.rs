@@ -221,7 +221,7 @@ impl Footer {
         let mut blocks = Vec::new();
         let mut next_at = HEAD_LEN as u64;
         let mut next_first = self.head.first;
-        for place in bytes.chunks_exact(PLACE_LEN) {
+        for place in bytes.as_chunks::<PLACE_LEN>().0 {
             let first = Lsn(u64_at(place, 0));
             let at = u64_at(place, 8);
             let range = at..at.saturating_add(u64::from(u32_at(place, 16)));

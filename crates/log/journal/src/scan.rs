@@ -194,7 +194,8 @@ fn find_later(file: &JournalFile, mut at: u64, seq: u64, known: bool) -> std::io
         let len = (file.len - at).min(LOOK_AHEAD) / BLOCK * BLOCK;
         chunk.resize(usize::try_from(len).expect("at most LOOK_AHEAD"), 0);
         file.file.read_exact_at(&mut chunk, at)?;
-        for (block, offset) in chunk.chunks_exact(BLOCK_LEN).zip((at..).step_by(BLOCK_LEN)) {
+        let (blocks, _) = chunk.as_chunks::<BLOCK_LEN>();
+        for (block, offset) in blocks.iter().zip((at..).step_by(BLOCK_LEN)) {
             let Some((header, _)) = BatchHeader::decode(block, file.seed, offset) else {
                 continue;
             };

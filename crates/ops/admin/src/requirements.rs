@@ -116,8 +116,8 @@ impl Requirements {
 
     fn quorum_problem(&self, counts: impl Fn(&WriteQuorum) -> bool) -> Option<String> {
         match &*self.quorum.borrow() {
-            None => Some("the log-nodes have not answered yet".to_owned())
-                .filter(|_| counts(&WriteQuorum::default())),
+            None => counts(&WriteQuorum::default())
+                .then(|| "the log-nodes have not answered yet".to_owned()),
             Some(quorum) => quorum.problem.clone().filter(|_| counts(quorum)),
         }
     }

@@ -1,6 +1,6 @@
 //! Asks for scrubs: on behalf of an operator, and when a role of this process meets damage.
 
-use std::{collections::BTreeSet, convert::Infallible, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 use holdfast_node_api::coordinator::{ScrubFinding, ScrubRequest};
 use holdfast_proto::admin::{ScrubStoreRequest, cluster_client::ClusterClient};
@@ -136,7 +136,7 @@ impl AdminService {
 
 impl Reporter {
     /// Has the coordinator repair the collections that this process refuses because of damage.
-    pub async fn request_repairs(self) -> Infallible {
+    pub async fn request_repairs(self) -> ! {
         let mut backoff = Backoff::new(LOOK_EVERY, RETRY_MAX);
         let mut asked = BTreeSet::new();
         let mut due = Instant::now();

@@ -17,15 +17,15 @@ use package::{Package, Part, Tag};
 use styles::{Purpose, Styles};
 
 /// The elements whose content a reader of the document does not see, or sees in another form.
-const UNSEEN: [&[u8]; 8] = [
-    b"del",
-    b"moveFrom",
-    b"Fallback",
-    b"pPrChange",
-    b"rPrChange",
-    b"tabs",
-    b"rt",
-    b"sdtPr",
+const UNSEEN: [&str; 8] = [
+    "del",
+    "moveFrom",
+    "Fallback",
+    "pPrChange",
+    "rPrChange",
+    "tabs",
+    "rt",
+    "sdtPr",
 ];
 /// Maximum number of footnotes and endnotes.
 const NOTES_MAX: usize = 100_000;
@@ -111,10 +111,10 @@ impl Body<'_> {
         let mut note = String::new();
         package.read(name, &UNSEEN, |part| {
             match part {
-                Part::Start(tag) if tag.name() == kind.as_bytes() => {
+                Part::Start(tag) if tag.name() == kind => {
                     id = tag.attribute("id").unwrap_or_default();
                 }
-                Part::End(name) if name == kind.as_bytes() => {
+                Part::End(name) if name == kind => {
                     ensure!(
                         self.notes.len() < NOTES_MAX,
                         "it has more than {NOTES_MAX} notes: divide it"
@@ -122,7 +122,7 @@ impl Body<'_> {
                     self.notes
                         .insert((kind, mem::take(&mut id)), mem::take(&mut note));
                 }
-                Part::End(b"p" | b"tab" | b"br") => note.push(' '),
+                Part::End("p" | "tab" | "br") => note.push(' '),
                 Part::Text(text) => {
                     self.count(text)?;
                     note.push_str(text);
@@ -139,7 +139,7 @@ impl Body<'_> {
             Part::Start(tag) => self.start(&tag),
             Part::End(name) => {
                 // These give text too.
-                if matches!(name, b"p" | b"tc" | b"br" | b"tab") {
+                if matches!(name, "p" | "tc" | "br" | "tab") {
                     self.count(" ")?;
                 }
                 self.end(name);
@@ -161,37 +161,37 @@ impl Body<'_> {
         let value = || tag.attribute("val").unwrap_or_default();
         let sets_purpose = self.paragraphs == 1 && !self.paragraph.is_begun;
         match tag.name() {
-            b"p" => {
+            "p" => {
                 self.paragraphs += 1;
                 if self.paragraphs > 1 {
                     self.outline.end_line();
                 }
             }
-            b"pStyle" if sets_purpose => self.paragraph.purpose = self.styles.purpose(&value()),
-            b"outlineLvl" if sets_purpose => self.paragraph.purpose = Purpose::of_level(&value()),
-            b"r" => self.run = Run::default(),
-            b"rStyle" => self.run.is_hidden = self.styles.purpose(&value()) == Purpose::Hidden,
-            b"vanish" => self.run.is_hidden = tag.is_on(),
-            b"vertAlign" => {
+            "pStyle" if sets_purpose => self.paragraph.purpose = self.styles.purpose(&value()),
+            "outlineLvl" if sets_purpose => self.paragraph.purpose = Purpose::of_level(&value()),
+            "r" => self.run = Run::default(),
+            "rStyle" => self.run.is_hidden = self.styles.purpose(&value()) == Purpose::Hidden,
+            "vanish" => self.run.is_hidden = tag.is_on(),
+            "vertAlign" => {
                 self.run.script = match &*value() {
                     "superscript" => Some(Script::Raised),
                     "subscript" => Some(Script::Lowered),
                     _ => None,
                 };
             }
-            b"tab" | b"ptab" => self.write("\t"),
-            b"br" | b"cr" if self.is_in_code => self.write("\n"),
-            b"br" | b"cr" if self.paragraph.purpose == Purpose::Title => self.write(" "),
-            b"br" | b"cr" => self.outline.end_line(),
-            b"noBreakHyphen" => self.write("-"),
-            b"footnoteReference" => self.refer_to("footnote", tag),
-            b"endnoteReference" => self.refer_to("endnote", tag),
+            "tab" | "ptab" => self.write("\t"),
+            "br" | "cr" if self.is_in_code => self.write("\n"),
+            "br" | "cr" if self.paragraph.purpose == Purpose::Title => self.write(" "),
+            "br" | "cr" => self.outline.end_line(),
+            "noBreakHyphen" => self.write("-"),
+            "footnoteReference" => self.refer_to("footnote", tag),
+            "endnoteReference" => self.refer_to("endnote", tag),
             // The parts of a formula.
-            b"sup" => self.outline.begin_script(Script::Raised),
-            b"drawing" | b"pict" | b"object" | b"sym" | b"sub" | b"num" | b"den" => {
+            "sup" => self.outline.begin_script(Script::Raised),
+            "drawing" | "pict" | "object" | "sym" | "sub" | "num" | "den" => {
                 self.outline.separate();
             }
-            b"tbl" => {
+            "tbl" => {
                 self.tables += 1;
                 if self.tables == 1 {
                     self.end_code();
@@ -199,13 +199,13 @@ impl Body<'_> {
                     self.rows = 0;
                 }
             }
-            b"tr" if self.tables == 1 => {
+            "tr" if self.tables == 1 => {
                 self.outline.begin_row();
                 self.is_header = false;
                 self.cells = 0;
             }
-            b"tblHeader" if self.tables == 1 => self.is_header = tag.is_on(),
-            b"tc" if self.tables == 1 => {
+            "tblHeader" if self.tables == 1 => self.is_header = tag.is_on(),
+            "tc" if self.tables == 1 => {
                 self.outline.begin_cell();
                 self.cells += 1;
             }
@@ -213,9 +213,9 @@ impl Body<'_> {
         }
     }
 
-    fn end(&mut self, name: &[u8]) {
+    fn end(&mut self, name: &str) {
         match name {
-            b"p" => {
+            "p" => {
                 self.paragraphs -= 1;
                 if self.paragraphs == 0 {
                     self.end_paragraph();
@@ -223,8 +223,8 @@ impl Body<'_> {
                     self.outline.end_line();
                 }
             }
-            b"sup" | b"oMath" => self.outline.separate(),
-            b"tr" if self.tables == 1 => {
+            "sup" | "oMath" => self.outline.separate(),
+            "tr" if self.tables == 1 => {
                 // Few authors mark the header, and Word formats the first row as one.
                 if self.is_header || (self.rows == 0 && self.cells > 1) {
                     self.outline.end_header_row();
@@ -233,7 +233,7 @@ impl Body<'_> {
                 }
                 self.rows += 1;
             }
-            b"tbl" => {
+            "tbl" => {
                 self.tables -= 1;
                 if self.tables == 0 {
                     self.outline.bound_table();

@@ -186,7 +186,7 @@ connection.addEventListener("unauthenticated", () => {
 connection.addEventListener("unreachable", async () => {
   if (!outage.hidden || !main.isConnected) return;
   outage.hidden = false;
-  for (let isBack = false; !isBack && main.isConnected; ) {
+  for (let isBack = false; !isBack && main.isConnected;) {
     await pause(RETRY_MS);
     isBack = await openSession().then(
       () => true,

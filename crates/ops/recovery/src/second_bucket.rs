@@ -1,6 +1,6 @@
 //! Connects the second bucket to a server.
 
-use std::{convert::Infallible, path::Path, sync::Arc, time::Duration};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use holdfast_backup::OpenLocation;
@@ -121,7 +121,7 @@ impl CopierContext {
     }
 
     /// Remembers a new folder as soon as the copier has claimed it.
-    async fn remember_folder(&self) -> Infallible {
+    async fn remember_folder(&self) -> ! {
         loop {
             self.new_folder.notified().await;
             // The copier meets the same failures, and reports them.

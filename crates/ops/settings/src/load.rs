@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail, ensure};
 use figment::{
     Figment, Metadata, Profile, Provider,
-    providers::{Env, Format, Serialized},
+    providers::{Env, Serialized},
     value::{Dict, Map, Value},
 };
 use holdfast_stores::{StoreConfig, StoreKind};
@@ -87,7 +87,7 @@ impl Sources {
     pub fn warnings(&self) -> anyhow::Result<Vec<String>> {
         let mut given = Figment::from(Env::prefixed(ENVIRONMENT).split("__"));
         if let Some(file) = &self.file {
-            given = given.merge(Toml::file_exact(file));
+            given = given.merge(Toml::at(file));
         }
         Ok(renamed::warnings(&given.extract()?))
     }
@@ -112,7 +112,7 @@ impl Sources {
         let mut given = Figment::new();
         if let Some(file) = &self.file {
             ensure!(file.is_file(), "{} is not a file", file.display());
-            let source = Toml::file_exact(file);
+            let source = Toml::at(file);
             given = given.merge(Coerced { source, defaults });
         }
         let source = Environment::new(defaults);

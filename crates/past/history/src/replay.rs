@@ -144,7 +144,6 @@ impl Replay {
     }
 
     /// The records of the log, in batches.
-    #[must_use]
     pub fn records(&self) -> BoxStream<'static, Result<Vec<ArchivedRecord>, ArchiveError>> {
         if self.before == self.end {
             return stream::empty().boxed();

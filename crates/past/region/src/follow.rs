@@ -27,7 +27,6 @@ mod waiting;
 
 use std::{
     collections::BTreeMap,
-    convert::Infallible,
     sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
@@ -130,7 +129,7 @@ impl Follower {
         }
     }
 
-    async fn run(self: Arc<Self>) -> Infallible {
+    async fn run(self: Arc<Self>) -> ! {
         let group = &self.copier.group;
         let primary = &self.copier.address;
         tracing::info!(group, primary, term = self.term, "following the primary");
@@ -169,7 +168,7 @@ impl Follower {
         updating.await.map(drop)
     }
 
-    async fn keep_receiving(self: &Arc<Self>) -> Infallible {
+    async fn keep_receiving(self: &Arc<Self>) -> ! {
         let group = &self.copier.group;
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         loop {
@@ -194,7 +193,7 @@ impl Follower {
 
     /// Tells the primary at which timestamps iterators read here, because its merges drop rows for
     /// all sites.
-    async fn protect_reads(&self) -> Infallible {
+    async fn protect_reads(&self) -> ! {
         loop {
             sleep(PROTECT_PERIOD).await;
             if let Err(error) = self.send_protected().await {

@@ -2,7 +2,7 @@
 //! without one could neither store nor search texts. Nor could one whose settings lack a model or the address
 //! of its server, so that is reported.
 
-use std::{collections::BTreeSet, convert::Infallible, fmt, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, fmt, sync::Arc, time::Duration};
 
 use futures::{StreamExt, TryStreamExt, stream, stream::BoxStream};
 use holdfast_meta::topology::{Group, Site, Topology};
@@ -100,7 +100,7 @@ impl Region {
     }
 
     /// Copies the models that this site lacks, whenever its catalog names a new one.
-    pub(crate) async fn follow_models(&self) -> Infallible {
+    pub(crate) async fn follow_models(&self) -> ! {
         let mut stored = BTreeSet::new();
         let mut pauses = PAUSES;
         loop {

@@ -17,7 +17,6 @@ mod reseed;
 mod stage;
 
 use std::{
-    convert::Infallible,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -317,7 +316,7 @@ impl Seeder<'_> {
         seeded
     }
 
-    async fn report_missing(&self, copier: &Copier, missing: &AtomicU64) -> Infallible {
+    async fn report_missing(&self, copier: &Copier, missing: &AtomicU64) -> ! {
         loop {
             (self.report)(copying(copier, missing.load(Ordering::Relaxed)));
             sleep(REPORT_PERIOD).await;

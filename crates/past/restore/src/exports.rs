@@ -7,7 +7,7 @@
 
 mod selection;
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt, TryStreamExt, future::try_join_all, stream};
 use holdfast_backup::{BackedUpState, ExportedCollection, LeftOut};
@@ -185,7 +185,7 @@ impl Exports {
 
     /// Makes merges keep the rows that these collections had at `ts`, as for an iterator. Otherwise
     /// exports that take longer than dead rows are kept would have to start over each time.
-    async fn keep_readable(&self, collections: &[CollectionId], ts: Timestamp) -> Infallible {
+    async fn keep_readable(&self, collections: &[CollectionId], ts: Timestamp) -> ! {
         loop {
             tokio::time::sleep(RENEWAL).await;
             for id in collections {

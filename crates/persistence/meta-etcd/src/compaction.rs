@@ -13,7 +13,7 @@
 //! Current releases of etcd let only users with the role `root` compact. For any other user etcd
 //! has to do it itself, and it is reported if it does not.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use etcd_client::{Client, GetOptions, StatusResponse};
@@ -158,7 +158,7 @@ impl EtcdStore {
     /// Compacts history that is older than `compaction_retention`, and reports in the log and the
     /// metrics how full the members are. Never returns. One process of a cluster should run this;
     /// several do no harm. `unix_ms` is the wall clock.
-    pub async fn run_compaction(&self, unix_ms: impl Fn() -> u64 + Send + Sync) -> Infallible {
+    pub async fn run_compaction(&self, unix_ms: impl Fn() -> u64 + Send + Sync) -> ! {
         let retention = self.shared().members.options().compaction_retention;
         let pause = if retention.is_zero() {
             CHECK_PERIOD_MAX

@@ -1,6 +1,6 @@
 //! Finds out which members etcd has and which of them work, and connects to those that joined later.
 
-use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use etcd_client::Client;
 use futures::{StreamExt, stream::FuturesUnordered};
@@ -79,7 +79,7 @@ impl EtcdStore {
     }
 
     /// Keeps the list of etcd's members current, and shows their health as metrics. Never returns.
-    pub async fn follow_members(&self) -> Infallible {
+    pub async fn follow_members(&self) -> ! {
         loop {
             // Without a quorum the last figures stay, and the metrics of failed operations tell more.
             if let Ok(members) = self.health().await {

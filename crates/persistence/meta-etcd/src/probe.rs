@@ -3,12 +3,9 @@
 //! The probe has a watch of its own, on a key that is never written, and asks it for its progress.
 //! The other watches can't do that for each other, because they run only while they are polled.
 
-use std::{
-    convert::Infallible,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
 };
 
 use etcd_client::Client;
@@ -68,11 +65,7 @@ fn ended() -> Fault {
     Fault::Unknown("the watch ended".to_owned())
 }
 
-async fn run(
-    client: Arc<Client>,
-    options: Options,
-    heard: Arc<AtomicBool>,
-) -> Result<Infallible, Fault> {
+async fn run(client: Arc<Client>, options: Options, heard: Arc<AtomicBool>) -> Result<!, Fault> {
     let pause = options.watch_silence_max / 2;
     let silence = || async {
         heard.store(true, Ordering::Relaxed);

@@ -144,9 +144,8 @@ fn parse(payload: &[u8]) -> Result<DeleteLog, String> {
 }
 
 fn numbers(bytes: &[u8]) -> impl ExactSizeIterator<Item = u64> + '_ {
-    bytes
-        .chunks_exact(8)
-        .map(|c| u64::from_le_bytes(c.try_into().expect("chunks of eight")))
+    let (words, _) = bytes.as_chunks();
+    words.iter().copied().map(u64::from_le_bytes)
 }
 
 fn texts(ends: impl ExactSizeIterator<Item = u64>, bytes: &[u8]) -> Result<Vec<Box<str>>, String> {

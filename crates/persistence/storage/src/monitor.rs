@@ -15,7 +15,6 @@ mod tests;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    convert::Infallible,
     error::Error,
     fmt, io,
     pin::pin,
@@ -196,7 +195,7 @@ impl Monitors {
 
     /// Probes the watched stores, and shows their failures in the metrics and in the log, until it
     /// is dropped.
-    pub async fn run(&self) -> Infallible {
+    pub async fn run(&self) -> ! {
         let mut probes = FuturesUnordered::new();
         loop {
             self.publish();

@@ -59,7 +59,6 @@ mod tests;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    convert::Infallible,
     sync::Arc,
     time::Duration,
 };
@@ -202,7 +201,7 @@ impl SecondBucket {
     ///
     /// # Cancel safety
     /// Cancel safe: the next run continues from what the second bucket has.
-    pub async fn run(&self) -> Infallible {
+    pub async fn run(&self) -> ! {
         let running = async {
             let mut pause = BACKOFF;
             let (high, low) = uuid::Uuid::new_v4().as_u64_pair();
@@ -227,7 +226,7 @@ impl SecondBucket {
 
     /// Reads what the second bucket has, and runs all copy tasks until a failure requires starting
     /// over.
-    async fn session(&self, writer: &mut Writer) -> Result<Infallible, Failure> {
+    async fn session(&self, writer: &mut Writer) -> Result<!, Failure> {
         Box::pin(self.renew_if_asked()).await?;
         let (second, cluster) = self.connect().await?;
         let volatile_place = self.server.volatile_place().await;
@@ -372,7 +371,7 @@ impl Session<'_> {
     }
 
     /// Runs the record copiers of all channels, including channels that are added later.
-    async fn copy_records(&self) -> Result<Infallible, Failure> {
+    async fn copy_records(&self) -> Result<!, Failure> {
         let mut channels = self.parts.channels.clone();
         let mut running = FuturesUnordered::new();
         loop {
@@ -386,13 +385,13 @@ impl Session<'_> {
         }
     }
 
-    async fn run_record_copier(&self, id: ChannelId) -> Result<Infallible, Failure> {
+    async fn run_record_copier(&self, id: ChannelId) -> Result<!, Failure> {
         let copier = match self.record_copiers().remove(&id) {
             Some(copier) => copier,
             // The channel is newer than the session, so all its records are copied.
             None => Records::open(self, id, None, &[]).await?.1,
         };
         self.records.lock().insert(id, Arc::clone(&copier));
-        Ok(copier.run(self).await)
+        copier.run(self).await
     }
 }

@@ -1,6 +1,6 @@
 //! Keeps the last error of an import or an embedding job in its record, so that a job that waits says why.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use holdfast_jobs::{Claim, is_temporary};
 use holdfast_models::{Patience, RefusedTexts};
@@ -52,12 +52,7 @@ impl JobErrors {
     }
 
     /// Saves the last error whenever there is a new one. Runs until it is dropped.
-    pub(crate) async fn save(
-        &self,
-        proxy: &Proxy,
-        claim: &Claim,
-        collection: CollectionId,
-    ) -> Infallible {
+    pub(crate) async fn save(&self, proxy: &Proxy, claim: &Claim, collection: CollectionId) -> ! {
         let mut last = self.last.clone();
         while last.changed().await.is_ok() {
             let message = last.borrow_and_update().clone();

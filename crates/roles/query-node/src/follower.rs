@@ -10,7 +10,6 @@
 
 use std::{
     collections::BTreeMap,
-    convert::Infallible,
     sync::{
         Arc, Weak,
         atomic::{AtomicU64, Ordering},
@@ -271,7 +270,7 @@ impl Follower {
         }
     }
 
-    async fn follow(self: &Arc<Self>) -> Result<Infallible, Failure> {
+    async fn follow(self: &Arc<Self>) -> Result<!, Failure> {
         loop {
             let from = self.state.lock().position.borrow().next();
             match self.read(from, Lsn(u64::MAX), &Receivers::Attached).await? {

@@ -12,7 +12,7 @@ use holdfast_index::{
     VectorData, build_hnsw, flat_search,
 };
 use holdfast_types::Metric;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 const K: usize = 10;
 

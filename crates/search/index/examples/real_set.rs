@@ -16,7 +16,7 @@ use holdfast_index::{
     build_hnsw, flat_search,
 };
 use holdfast_types::Metric;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 const K: usize = 10;
 

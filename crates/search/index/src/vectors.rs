@@ -268,12 +268,11 @@ impl<'a> SparseRows<'a> {
     pub fn row(&self, row: usize) -> impl ExactSizeIterator<Item = (u32, f32)> + 'a {
         let from = self.offsets.get(row);
         let to = self.offsets.get(row + 1);
-        self.bytes[from..to]
-            .chunks_exact(Self::PAIR_BYTES)
-            .map(|pair| {
-                let index = u32::from_le_bytes([pair[0], pair[1], pair[2], pair[3]]);
-                let value = f32::from_le_bytes([pair[4], pair[5], pair[6], pair[7]]);
-                (index, value)
-            })
+        let (pairs, _) = self.bytes[from..to].as_chunks::<{ SparseRows::PAIR_BYTES }>();
+        pairs.iter().map(|pair| {
+            let index = u32::from_le_bytes([pair[0], pair[1], pair[2], pair[3]]);
+            let value = f32::from_le_bytes([pair[4], pair[5], pair[6], pair[7]]);
+            (index, value)
+        })
     }
 }

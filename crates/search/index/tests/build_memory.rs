@@ -10,7 +10,7 @@ use holdfast_index::{
     build_bytes, build_ivf, lay_out_fast,
 };
 use holdfast_types::Metric;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 /// Counts what is allocated.
 struct Counting;

@@ -13,7 +13,7 @@ use std::{
 use anyhow::{Context, bail, ensure};
 use futures::future::join_all;
 use holdfast_mock_s3::BUCKET;
-use rand::Rng;
+use rand::RngExt;
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 

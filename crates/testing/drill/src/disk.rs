@@ -10,7 +10,7 @@ use std::{
 };
 
 use anyhow::ensure;
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 
 /// Name of the file that fills a disk.
 const FILLER: &str = "filler";

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Context;
-use rand::{Rng, seq::IndexedRandom};
+use rand::{RngExt, seq::IndexedRandom};
 use tokio::time::Instant;
 
 use crate::{

@@ -15,7 +15,7 @@ use std::{
     time::Duration,
 };
 
-use rand::Rng;
+use rand::RngExt;
 
 use crate::{
     Process,

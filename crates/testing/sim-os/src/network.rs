@@ -10,7 +10,7 @@ use std::{
 };
 
 use libc::{EPOLLERR, EPOLLHUP, EPOLLIN, EPOLLOUT, EPOLLRDHUP};
-use rand::Rng;
+use rand::RngExt;
 
 use crate::{
     Machine, Process,

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, rngs::StdRng, seq::IndexedRandom};
 
 /// The processes of a site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use std::{cell::RefCell, fmt::Display, ops::Deref, ops::Range, rc::Rc, time::Dur
 
 use anyhow::Context as _;
 use futures::future::LocalBoxFuture;
-use rand::{Rng, SeedableRng, distr::uniform::SampleUniform, rngs::StdRng, seq::IteratorRandom};
+use rand::{RngExt, SeedableRng, distr::uniform::SampleUniform, rngs::StdRng, seq::IteratorRandom};
 
 use crate::{
     Client, Invariant, Layout, World, disasters,

@@ -59,7 +59,7 @@ pub fn candidates(scope: &Scope, state: &State, into: &mut Vec<Action>) {
     for writer in 0..scope.writers() {
         writer_candidates(scope, state, writer, into);
     }
-    for node in 0..scope.nodes() {
+    for (node, stored) in state.nodes[..scope.nodes()].iter().enumerate() {
         into.push(Action::Sync { node });
         into.push(Action::Restart { node });
         if scope.reader {
@@ -76,7 +76,7 @@ pub fn candidates(scope: &Scope, state: &State, into: &mut Vec<Action>) {
             into.push(Action::Wipe { node });
             into.push(Action::Restore { node });
             for segment in 0..segments {
-                let durable = state.nodes[node].copies[usize::from(segment)].durable;
+                let durable = stored.copies[usize::from(segment)].durable;
                 for lsn in 1..=durable {
                     into.push(Action::Rot { node, segment, lsn });
                 }

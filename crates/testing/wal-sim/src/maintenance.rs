@@ -16,7 +16,7 @@ use holdfast_wal_protocol::{
 
 use crate::{
     objects::manifest,
-    world::{CLUSTER, Component, Event, LOGS, META, NODES, Step, Tag, World, trace},
+    world::{CLUSTER, Component, Event, LOGS, META, Step, Tag, World, trace},
 };
 
 /// Time limit for restoring all copies after the faults.
@@ -205,8 +205,8 @@ impl World {
             node.machine.as_ref().filter(|_| there)
         };
         let mut silent = Vec::new();
-        for other in 0..NODES {
-            let storage = self.nodes[other].disk.storage;
+        for (other, node) in self.nodes.iter().enumerate() {
+            let storage = node.disk.storage;
             let Some(machine) = answers(other) else {
                 silent.push(storage);
                 continue;

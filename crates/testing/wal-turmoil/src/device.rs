@@ -24,7 +24,7 @@ use holdfast_wal_protocol::{
     messages::{Read, Reply},
 };
 use parking_lot::Mutex;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::sync::{Notify, oneshot};
 
 use crate::checker::Checker;

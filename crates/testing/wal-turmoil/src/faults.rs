@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 
 /// The rates of one seed: the probability of each fault per step of the nemesis. With 0 it never
 /// happens.

@@ -11,7 +11,7 @@ use holdfast_meta::{
 use holdfast_types::ChannelId;
 use holdfast_wal_protocol::meta::{LogView, NodeRegistration, log_prefix, node_key};
 use parking_lot::Mutex;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use crate::{checker::Checker, clock::now};
 

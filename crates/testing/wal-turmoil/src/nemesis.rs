@@ -10,7 +10,7 @@ use std::{
 use holdfast_disk::{Disk, Faults as DiskFaults, SimDisk};
 use holdfast_journal::stored_identity;
 use holdfast_wal_protocol::StorageId;
-use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, rngs::StdRng, seq::IndexedRandom};
 use turmoil::Sim;
 
 use crate::{
@@ -480,7 +480,7 @@ impl Nemesis {
 
     fn pair(&mut self) -> Option<(usize, usize)> {
         let hosts: Vec<usize> = (0..self.hosts()).collect();
-        let pair: Vec<&usize> = hosts.choose_multiple(&mut self.rng, 2).collect();
+        let pair: Vec<&usize> = hosts.sample(&mut self.rng, 2).collect();
         let link = (*pair[0], *pair[1]);
         let taken =
             |link: &(usize, usize)| self.blocked.contains(link) || self.held.contains_key(link);

@@ -8,7 +8,7 @@ use holdfast_log_store::{LogStore, Options};
 use holdfast_storage::testing::{Call, Fault, FaultyStore, Rule};
 use object_store::memory::InMemory;
 use parking_lot::Mutex;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use crate::{clock::now, node::CLUSTER};
 

@@ -9,7 +9,7 @@ use holdfast_quorum_wal::{Components, Options, QuorumWal, Registry};
 use holdfast_types::{ChannelId, Epoch, Lsn};
 use holdfast_wal::{AppendError, Wal, WalError, WalWriter};
 use holdfast_wal_protocol::{Entry, messages::ProcessId};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::{task::JoinSet, time::timeout};
 
 use crate::{

@@ -11,7 +11,7 @@ use std::{
 use holdfast_types::{ChannelId, Lsn};
 use holdfast_wal_protocol::{invariants::Violation, messages::ProcessId};
 use parking_lot::Mutex;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use turmoil::{Builder, Sim};
 
 use crate::{

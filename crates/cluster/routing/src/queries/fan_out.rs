@@ -133,7 +133,7 @@ impl<T: Send> FanOut<'_, T> {
         };
         let spent = self
             .calls_left
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
                 left.checked_sub(1)
             });
         if spent.is_err() {

@@ -153,7 +153,7 @@ fn parts(at: usize, len: usize) -> impl Iterator<Item = (usize, usize, std::ops:
 mod tests {
     use std::collections::BTreeSet;
 
-    use rand::{Rng, SeedableRng, rngs::StdRng};
+    use rand::{RngExt, SeedableRng, rngs::StdRng};
 
     use super::*;
 

@@ -3,7 +3,7 @@
 use holdfast_disk::SimDisk;
 use holdfast_types::{ChannelId, Epoch};
 use holdfast_wal_protocol::{NodeImage, NodeRecord};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::model::{Model, append, check, open, open_segment, opened, used};
 use crate::{AppendError, Journal};

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use holdfast_disk::{Disk, Faults, SimDisk, Spares};
 use holdfast_wal_protocol::NodeRecord;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{
     crashes::reopen_and_check,

@@ -9,7 +9,7 @@ use holdfast_wal_protocol::{
     Copies, CopyHolder, Entry, LegacyFields, NodeImage, NodeRecord, SegmentOpen, StorageId, Zone,
     messages::ClusterId,
 };
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 
 use crate::{
     ExpectedIdentity, Journal, JournalError, JournalReader, Options, ReadError, Recovered,

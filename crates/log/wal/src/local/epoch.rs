@@ -42,9 +42,10 @@ impl EpochFile {
         }
         file.read_exact_at(&mut bytes, 0)
             .map_err(failed("read", &path))?;
-        let epoch = bytes
-            .chunks_exact(BLOCK_LEN)
-            .filter_map(decode)
+        let (copies, _) = bytes.as_chunks::<BLOCK_LEN>();
+        let epoch = copies
+            .iter()
+            .filter_map(|copy| decode(copy))
             .max()
             .ok_or_else(|| corrupt(&path, 0, "neither copy of the epoch is intact"))?;
         Ok(Self { file, epoch })
@@ -74,7 +75,7 @@ fn create(disk: &dyn Disk, dir: &Path, leftover: bool) -> io::Result<()> {
     let file = disk.create(&draft)?;
     file.allocate(2 * BLOCK)?;
     let mut bytes = [0; 2 * BLOCK_LEN];
-    for copy in bytes.chunks_exact_mut(BLOCK_LEN) {
+    for copy in bytes.as_chunks_mut::<BLOCK_LEN>().0 {
         copy[..USED].copy_from_slice(&encode(Epoch(0)));
     }
     write_all_at(&*file, &bytes, 0)?;

@@ -203,7 +203,8 @@ impl LogFile {
             self.file
                 .read_exact_at(&mut chunk[..len], at)
                 .map_err(failed("read", &self.path))?;
-            for (block, from) in chunk[..len].chunks_exact(BLOCK_LEN).zip(0_u64..) {
+            let (blocks, _) = chunk[..len].as_chunks::<BLOCK_LEN>();
+            for (block, from) in blocks.iter().zip(0_u64..) {
                 let block_at = at + from * BLOCK;
                 if BatchHeader::decode(block, self.seed, block_at).is_some() {
                     return Ok(Some(block_at));

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 use bytes::Bytes;
 use holdfast_disk::{Faults, FileSizes, SimDisk};
 use holdfast_types::{ChannelId, Epoch, Lsn};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{
     batch_writer::BatchWriter,

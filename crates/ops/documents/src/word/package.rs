@@ -24,7 +24,7 @@ const COMPOUND_FILE: &[u8] = b"\xd0\xcf\x11\xe0";
 /// What an XML file has next. Names are without their prefix.
 pub(super) enum Part<'p> {
     Start(Tag<'p>),
-    End(&'p [u8]),
+    End(&'p str),
     /// Text in an element `t`, where Word has all that it shows.
     Text(&'p str),
 }
@@ -32,15 +32,15 @@ pub(super) enum Part<'p> {
 pub(super) struct Tag<'t>(&'t BytesStart<'t>);
 
 impl Tag<'_> {
-    pub(super) fn name(&self) -> &[u8] {
+    pub(super) fn name(&self) -> &str {
         self.0.local_name().into_inner()
     }
 
     pub(super) fn attribute(&self, name: &str) -> Option<String> {
         let mut attributes = self.0.attributes();
         let mut valid = attributes.with_checks(false).map_while(Result::ok);
-        let found = valid.find(|it| it.key.local_name().as_ref() == name.as_bytes())?;
-        Some(String::from_utf8_lossy(&found.value).into_owned())
+        let found = valid.find(|it| it.key.local_name().as_ref() == name)?;
+        Some(found.value.into_owned())
     }
 
     /// Whether the element turns its property on, as it does without a value.
@@ -97,7 +97,7 @@ impl<'b> Package<'b> {
     pub(super) fn read(
         &mut self,
         name: &str,
-        skipped: &[&[u8]],
+        skipped: &[&str],
         mut take: impl FnMut(Part<'_>) -> anyhow::Result<()>,
     ) -> anyhow::Result<bool> {
         let file = match self.archive.by_name(name.trim_start_matches('/')) {
@@ -120,7 +120,7 @@ impl<'b> Package<'b> {
 
 fn parse(
     xml: &mut dyn std::io::BufRead,
-    skipped: &[&[u8]],
+    skipped: &[&str],
     take: &mut dyn FnMut(Part<'_>) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let mut reader = Reader::from_reader(xml);
@@ -142,7 +142,7 @@ fn parse(
                 if skipped_depth.is_none() && skipped.contains(&tag.name()) {
                     skipped_depth = Some(depth);
                 } else if skipped_depth.is_none() {
-                    is_in_text = tag.name() == b"t";
+                    is_in_text = tag.name() == "t";
                     take(Part::Start(tag))?;
                 }
             }
@@ -154,16 +154,14 @@ fn parse(
                 skipped_depth.take_if(|it| *it == depth);
                 depth -= 1;
             }
-            Event::Text(text) if is_in_text => take(Part::Text(&text.decode().context(NOT_WORD)?))?,
-            Event::CData(text) if is_in_text => {
-                take(Part::Text(&text.decode().context(NOT_WORD)?))?;
-            }
+            Event::Text(text) if is_in_text => take(Part::Text(&text))?,
+            Event::CData(text) if is_in_text => take(Part::Text(&text))?,
             // Entities that the file defines are not expanded.
             Event::GeneralRef(name) if is_in_text => {
                 match name.resolve_char_ref().context(NOT_WORD)? {
                     Some(c) => take(Part::Text(c.encode_utf8(&mut [0; 4])))?,
                     None => {
-                        let text = resolve_predefined_entity(&name.decode().context(NOT_WORD)?);
+                        let text = resolve_predefined_entity(&name);
                         take(Part::Text(text.context(NOT_WORD)?))?;
                     }
                 }

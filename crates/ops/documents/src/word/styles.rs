@@ -70,20 +70,20 @@ impl Styles {
         let mut current: Option<(String, Style)> = None;
         package.read(name, &UNSEEN, |part| {
             match (part, &mut current) {
-                (Part::Start(tag), None) if tag.name() == b"style" => {
+                (Part::Start(tag), None) if tag.name() == "style" => {
                     current = tag.attribute("styleId").map(|id| (id, Style::default()));
                 }
                 (Part::Start(tag), Some((_, style))) => {
                     let value = tag.attribute("val").unwrap_or_default();
                     match tag.name() {
-                        b"name" => style.purpose = Purpose::of_name(&value),
-                        b"basedOn" => style.parent = Some(value),
-                        b"outlineLvl" => _ = style.purpose.get_or_insert(Purpose::of_level(&value)),
-                        b"vanish" if tag.is_on() => style.purpose = Some(Purpose::Hidden),
+                        "name" => style.purpose = Purpose::of_name(&value),
+                        "basedOn" => style.parent = Some(value),
+                        "outlineLvl" => _ = style.purpose.get_or_insert(Purpose::of_level(&value)),
+                        "vanish" if tag.is_on() => style.purpose = Some(Purpose::Hidden),
                         _ => {}
                     }
                 }
-                (Part::End(b"style"), _) => styles.extend(current.take()),
+                (Part::End("style"), _) => styles.extend(current.take()),
                 _ => {}
             }
             ensure!(

@@ -31,9 +31,9 @@ impl Hidden {
                 || attribute(element, "hidden").is_some_and(|it| it == "1" || it == "true");
             let number = |name| attribute(element, name)?.parse::<u32>().ok();
             match element.local_name().as_ref() {
-                b"row" => is_uncounted = is_hidden(),
-                b"v" | b"is" => hidden.rows += u64::from(std::mem::take(&mut is_uncounted)),
-                b"col" if is_hidden() => {
+                "row" => is_uncounted = is_hidden(),
+                "v" | "is" => hidden.rows += u64::from(std::mem::take(&mut is_uncounted)),
+                "col" if is_hidden() => {
                     if let Some((first, last)) = number("min").zip(number("max")) {
                         hidden.columns += (first..=last.min(width)).count() as u64;
                     }
@@ -82,7 +82,6 @@ fn attribute(element: &BytesStart<'_>, name: &str) -> Option<String> {
     let mut attributes = element.attributes();
     // Looking for duplicates takes quadratic time.
     let mut attributes = attributes.with_checks(false).map_while(Result::ok);
-    let found = attributes.find(|it| it.key.local_name().as_ref() == name.as_bytes())?;
-    let text = str::from_utf8(&found.value).ok()?;
-    Some(quick_xml::escape::unescape(text).ok()?.into_owned())
+    let found = attributes.find(|it| it.key.local_name().as_ref() == name)?;
+    Some(quick_xml::escape::unescape(&found.value).ok()?.into_owned())
 }

@@ -82,10 +82,10 @@ export function scatter(length, { layout, describe, neighbours, open }) {
 
   async function arrange() {
     const steps = layout(points);
-    for (let isDone = false; !isDone; ) {
+    for (let isDone = false; !isDone;) {
       await pause(0);
       if (!canvas.isConnected) return;
-      for (const end = performance.now() + SLICE_MS; !isDone && performance.now() < end; ) isDone = !!steps.next().done;
+      for (const end = performance.now() + SLICE_MS; !isDone && performance.now() < end;) isDone = !!steps.next().done;
       draw();
     }
     canvas.removeAttribute("aria-busy");

@@ -125,9 +125,7 @@ pub(super) fn insert(settings: &mut Dict, path: &str, value: Value) {
         settings.insert(path.to_owned(), value);
         return;
     };
-    let inner = settings
-        .entry(table.to_owned())
-        .or_insert_with(|| Dict::new().into());
+    let inner = settings.entry(table.to_owned()).or_insert_with(Dict::new);
     // A value in the place of a table stays, and is refused later.
     if let Value::Dict(_, inner) = inner {
         insert(inner, rest, value);

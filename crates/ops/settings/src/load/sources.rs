@@ -2,10 +2,12 @@
 //! with a unit becomes a number, words separated by commas become a list, and the value of a text
 //! key stays text. The key's default tells its type.
 
+use std::path::Path;
+
 use bytesize::ByteSize;
 use figment::{
     Error, Metadata, Profile, Provider,
-    providers::{Env, Format},
+    providers::{Data, Env, Format},
     value::{Dict, Map, Value},
 };
 use serde::de::DeserializeOwned;
@@ -18,8 +20,16 @@ pub(super) const ENVIRONMENT: &str = "HOLDFAST_";
 /// to log in.
 const NO_SETTINGS: [&str; 3] = ["server", "token_file", "ca_file"];
 
-/// TOML files. Figment's own provider needs an older version of the parser.
+/// TOML files. Figment's own provider would add the crate `toml_edit`.
 pub(super) struct Toml;
+
+impl Toml {
+    /// The file at this very path, which must exist. By default Figment also looks in parent folders, and ignores a
+    /// missing file.
+    pub(super) fn at(path: &Path) -> Data<Self> {
+        Self::file(path).search(false).required(true)
+    }
+}
 
 impl Format for Toml {
     type Error = toml::de::Error;
@@ -154,9 +164,7 @@ fn insert_variable(given: &mut Dict, defaults: &Dict, key: &str, text: &str) {
         return;
     };
     let defaults = table_defaults(defaults, table, rest.split('.').take(1));
-    let inner = given
-        .entry(table.to_owned())
-        .or_insert_with(|| Dict::new().into());
+    let inner = given.entry(table.to_owned()).or_insert_with(Dict::new);
     // If the variable of the table itself was set to something that is not a table, that value
     // stays and is refused.
     if let Value::Dict(_, inner) = inner {
@@ -187,24 +195,21 @@ pub(super) fn explain(error: &Error, defaults: &Dict) -> String {
 
 #[cfg(test)]
 mod tests {
-    use figment::{Figment, providers::Serialized};
+    use figment::{Figment, providers::Serialized, util::dict};
 
     use super::*;
 
     fn defaults() -> Dict {
-        let mut wal = Dict::new();
-        wal.insert("segment_bytes".into(), 1_u64.into());
-        wal.insert("copies".into(), 3_u64.into());
-        wal.insert(
-            "password".into(),
-            Value::Empty(Default::default(), figment::value::Empty::None),
-        );
-        let mut defaults = Dict::new();
-        defaults.insert("wal".into(), wal.into());
-        defaults.insert("node".into(), "".into());
-        defaults.insert("roles".into(), Vec::<String>::new().into());
-        defaults.insert("is_on".into(), false.into());
-        defaults
+        dict![
+            "wal" => dict![
+                "segment_bytes" => 1_u64,
+                "copies" => 3_u64,
+                "password" => figment::value::Empty::None,
+            ],
+            "node" => "",
+            "roles" => Vec::<String>::new(),
+            "is_on" => false,
+        ]
     }
 
     /// Checks the value that a variable is converted to.
@@ -236,10 +241,7 @@ mod tests {
 
     #[test]
     fn files_may_use_units_too() {
-        let mut wal = Dict::new();
-        wal.insert("segment_bytes".into(), "1.5GiB".into());
-        let mut given = Dict::new();
-        given.insert("wal".into(), wal.into());
+        let given = dict!["wal" => dict!["segment_bytes" => "1.5GiB"]];
         let defaults = defaults();
         let source = Serialized::globals(given);
         let coerced = Figment::from(Coerced {

@@ -3,7 +3,6 @@
 
 use std::{
     collections::{BTreeSet, HashSet},
-    convert::Infallible,
     ops::RangeInclusive,
     sync::{
         Arc,
@@ -82,7 +81,7 @@ struct Copied {
 }
 
 impl Follower {
-    pub(super) async fn backfill_window(&self) -> Infallible {
+    pub(super) async fn backfill_window(&self) -> ! {
         let work = &self.backfill.window;
         let mut copied = Copied::default();
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
@@ -93,7 +92,7 @@ impl Follower {
         }
     }
 
-    pub(super) async fn backfill_snapshots(&self) -> Infallible {
+    pub(super) async fn backfill_snapshots(&self) -> ! {
         let work = &self.backfill.snapshots;
         let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
         loop {

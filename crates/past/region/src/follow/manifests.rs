@@ -3,7 +3,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    convert::Infallible,
     sync::{Arc, atomic::AtomicU64},
     time::Duration,
 };
@@ -146,7 +145,7 @@ impl Region {
 }
 
 impl Follower {
-    pub(super) async fn install_manifests(self: &Arc<Self>) -> Infallible {
+    pub(super) async fn install_manifests(self: &Arc<Self>) -> ! {
         let installing = async {
             let mut running = FuturesUnordered::new();
             let mut shards = BTreeSet::new();

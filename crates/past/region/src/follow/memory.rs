@@ -3,7 +3,7 @@
 //! Only the primary's manifests free that memory. A primary with more memory has no reason to flush
 //! soon, and until it does, reads at this site can't advance.
 
-use std::{collections::BTreeMap, convert::Infallible, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use holdfast_proto::milvus::milvus::{FlushRequest, milvus_service_client::MilvusServiceClient};
 use holdfast_sites::failure_of;
@@ -17,7 +17,7 @@ const STALL: Duration = Duration::from_secs(2);
 const FLUSH_BYTES_MIN: u64 = 1 << 20;
 
 impl Follower {
-    pub(super) async fn free_memory(&self) -> Infallible {
+    pub(super) async fn free_memory(&self) -> ! {
         let mut before = BTreeMap::new();
         loop {
             tokio::time::sleep(STALL).await;

@@ -4,7 +4,7 @@
 //! follower, which observes `region.bandwidth_max`, deletes the key once it has tried to copy the
 //! files.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{
@@ -78,7 +78,7 @@ impl Region {
 }
 
 impl Follower {
-    pub(super) async fn prefetch_imports(&self) -> Infallible {
+    pub(super) async fn prefetch_imports(&self) -> ! {
         loop {
             if let Err(error) = self.prefetch_queued().await {
                 tracing::warn!(%error, "the files of an import can't be copied ahead of its record");

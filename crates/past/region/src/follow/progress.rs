@@ -2,7 +2,6 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    convert::Infallible,
     sync::atomic::Ordering,
     time::Duration,
 };
@@ -243,7 +242,7 @@ impl Progress {
 
 impl Follower {
     /// Stores how far this site is: at once after a change of keys, otherwise periodically.
-    pub(super) async fn report_progress(&self) -> Infallible {
+    pub(super) async fn report_progress(&self) -> ! {
         let mut progress = self.progress.subscribe();
         let mut last = None;
         loop {

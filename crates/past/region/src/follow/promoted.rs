@@ -1,7 +1,7 @@
 //! A site that has taken over before it had the past copies the rest from the other sites: from
 //! another standby, or from its former primary when that is back.
 
-use std::{convert::Infallible, sync::atomic::Ordering, time::Duration};
+use std::{sync::atomic::Ordering, time::Duration};
 
 use futures::{FutureExt, future::join_all};
 use holdfast_meta::topology::{Group, Site, Topology};
@@ -43,7 +43,7 @@ impl Region {
                     tracing::debug!(group = name, %error, "the past can't be copied from all other sites yet");
                     retries.wait().await;
                 }
-                std::future::pending::<Infallible>().await
+                std::future::pending::<!>().await
             };
             let changed = self
                 .catalog

@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeMap,
-    convert::Infallible,
     sync::{Arc, atomic::Ordering},
 };
 
@@ -64,7 +63,7 @@ async fn next_event(
 
 impl Follower {
     /// Connects to the primary, and follows it until that fails.
-    pub(super) async fn receive(self: &Arc<Self>) -> Result<Infallible, Failure> {
+    pub(super) async fn receive(self: &Arc<Self>) -> Result<!, Failure> {
         let after = self.log_ends().await?;
         let mut followed = self
             .region

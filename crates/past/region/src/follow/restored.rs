@@ -1,6 +1,6 @@
 //! Keeps restored collections from being read until this site has their rows.
 
-use std::{collections::BTreeSet, convert::Infallible, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 use holdfast_meta::{
     keys,
@@ -74,7 +74,7 @@ impl Follower {
     }
 
     /// Opens each incomplete collection for reads once its rows have arrived. Never returns.
-    pub(super) async fn complete_collections(&self) -> Infallible {
+    pub(super) async fn complete_collections(&self) -> ! {
         let mut progress = self.progress.subscribe();
         loop {
             // Before the base it is unknown which manifests there are.

@@ -2,7 +2,6 @@
 //! it has if the primary is lost meanwhile.
 
 use std::{
-    convert::Infallible,
     sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
@@ -71,7 +70,7 @@ impl Region {
                     }
                     retries.wait().await;
                 }
-                std::future::pending::<Infallible>().await
+                std::future::pending::<!>().await
             };
             let has_changed = |now: Option<&Topology>| {
                 now.and_then(|it| it.group(&name)).map(state) != Some(state(&group))
@@ -115,7 +114,7 @@ impl Region {
         store(&self.catalog, &now, salvaged(&now)).await.map(drop)
     }
 
-    async fn report_staging(&self, copier: &Copier, missing: &AtomicU64) -> Infallible {
+    async fn report_staging(&self, copier: &Copier, missing: &AtomicU64) -> ! {
         loop {
             sleep(REPORT_PERIOD).await;
             let bytes = missing.load(Ordering::Relaxed);

@@ -4,7 +4,7 @@
 mod definitions;
 mod outage;
 
-use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{
@@ -420,7 +420,7 @@ impl Feed {
         &self,
         group: &Group,
         closed: &watch::Sender<Vec<pb::ReplicatedPoint>>,
-    ) -> Infallible {
+    ) -> ! {
         loop {
             closed.send_replace(self.points(group, Duration::MAX).await);
             tokio::time::sleep(PROGRESS_PERIOD).await;

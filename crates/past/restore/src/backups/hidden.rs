@@ -11,7 +11,7 @@
 
 mod open;
 
-use std::{collections::VecDeque, convert::Infallible, sync::Arc, time::Duration};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use holdfast_backup::ExportedCollection;
 use holdfast_meta::{CollectionMeta, LoadSpec, Moment};
@@ -131,7 +131,7 @@ impl Backups {
     }
 
     /// Makes the branches that readers wait for, and drops those that are not needed any more.
-    pub(crate) async fn serve_moments(&self) -> Infallible {
+    pub(crate) async fn serve_moments(&self) -> ! {
         let moments = &self.moments;
         let _serving = Serving(moments);
         loop {

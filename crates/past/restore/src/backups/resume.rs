@@ -87,7 +87,8 @@ impl Backups {
         let mut left = Vec::new();
         'all: for selected in all {
             let source = selected.collection.meta.id.0.unsigned_abs();
-            let copies = checkpoint.chunks_exact(2).filter(|pair| pair[0] == source);
+            let (pairs, _) = checkpoint.as_chunks::<2>();
+            let copies = pairs.iter().filter(|pair| pair[0] == source);
             let copies: Vec<_> = copies
                 .map(|pair| CollectionId(pair[1].cast_signed()))
                 .collect();

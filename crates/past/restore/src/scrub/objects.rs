@@ -168,7 +168,7 @@ impl Pass<'_> {
             && is_unchanged
             && found.size == object.size
             && !self.known.has(object.path.as_str())
-            && self.rereads.fetch_update(Relaxed, Relaxed, spend).is_err()
+            && self.rereads.try_update(Relaxed, Relaxed, spend).is_err()
     }
 
     /// Repairs an object if that was asked for, and reports it. Returns whether its bytes are back.

@@ -3,7 +3,7 @@
 //! Each moment that a client names passes [`Window::check_moment`]. Those that the server
 //! derives from its own timestamps need not, because they name a position of the log.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use futures::future::join_all;
 use holdfast_proto::backup::{BackupTask, EarlierState};
@@ -112,7 +112,7 @@ impl Window {
 
     /// Notices and stores ambiguous times while no client asks, because a restart or a clock that
     /// has caught up would leave no trace of them.
-    pub(crate) async fn watch_times(&self) -> Infallible {
+    pub(crate) async fn watch_times(&self) -> ! {
         let mut is_failing = false;
         loop {
             let mut channels = self.channels.now();

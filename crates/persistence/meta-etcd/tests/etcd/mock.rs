@@ -12,7 +12,7 @@ use holdfast_meta::{
 };
 use holdfast_meta_etcd::EtcdStore;
 use holdfast_mock_etcd::Faults;
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use tokio::time::Instant;
 
 use crate::either::Etcd;

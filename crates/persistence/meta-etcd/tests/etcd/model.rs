@@ -20,7 +20,7 @@ use holdfast_meta_etcd::{
     EtcdStore,
     testing::{EtcdCluster, wait_for},
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 const SEED: u64 = 20_261_125;
 const CLIENTS: u64 = 4;

@@ -12,7 +12,7 @@
 //! With several regions, each site takes its blocks from its own *stripe* of every band. So sites
 //! that can't reach each other never hand out the same id.
 
-use std::{collections::VecDeque, convert::Infallible, ops::Range, sync::Arc, time::Duration};
+use std::{collections::VecDeque, ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use holdfast_types::{Code, CollectionId, Failure};
@@ -281,9 +281,7 @@ impl Catalog {
     ///
     /// # Errors
     /// Any error of the store.
-    pub async fn keep_ids_in_reserve(
-        self: Arc<Self>,
-    ) -> Result<impl Future<Output = Infallible>, Failure> {
+    pub async fn keep_ids_in_reserve(self: Arc<Self>) -> Result<impl Future<Output = !>, Failure> {
         if self.next_id().await? > FIRST_ID {
             let count = IDS_SKIPPED_AT_START + rand::random::<u32>() % IDS_SKIPPED_AT_START;
             self.allocate_ids(count).await?;
@@ -291,7 +289,7 @@ impl Catalog {
         Ok(async move { self.refill_reserve().await })
     }
 
-    async fn refill_reserve(&self) -> Infallible {
+    async fn refill_reserve(&self) -> ! {
         let mut blocks = self.ids.blocks.subscribe();
         loop {
             let snapshot = self.snapshot();

@@ -34,7 +34,6 @@ impl Archive {
     /// The stream ends with the archive, or after an error: [`ArchiveError::Gap`] if records are
     /// missing, or a file is damaged, or the store is unreachable. All records before a gap or a
     /// damaged file come first.
-    #[must_use]
     pub fn read(&self, from: Lsn) -> BoxStream<'static, Result<Vec<ArchivedRecord>, ArchiveError>> {
         let start = (self.clone(), Reader::default(), from.max(Lsn(1)));
         let batches = stream::try_unfold(start, |(archive, mut reader, next)| async move {

@@ -2,7 +2,7 @@
 
 mod compressed;
 
-use std::ops::RangeInclusive;
+use std::{iter, ops::RangeInclusive};
 
 use futures::StreamExt;
 use holdfast_types::CollectionId;
@@ -170,10 +170,10 @@ async fn a_timeline_has_the_records_of_earlier_ones_only_up_to_its_fork() {
         async || Archive::newest(Arc::clone(&first.store), Timeline::anonymous(0), CHANNEL).await;
     assert_eq!(newest().await.unwrap().timeline, 0);
     first.fork(second.timeline, Lsn(5)).await.unwrap();
-    put(&second, [6..=7]).await;
+    put(&second, iter::once(6..=7)).await;
     assert_eq!(newest().await.unwrap().timeline, 2);
     second.fork(third.timeline, Lsn(6)).await.unwrap();
-    put(&third, [7..=8]).await;
+    put(&third, iter::once(7..=8)).await;
     let history = [records(0, 1..=5), records(2, 6..=6), records(3, 7..=8)].concat();
     assert_eq!(read(&third, 1).await, (history.clone(), None));
     assert_eq!(third.list().await.unwrap().marked(), Lsn(0));
@@ -274,7 +274,7 @@ async fn a_folder_that_a_replaced_owner_or_a_crash_has_begun_hides_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let old = with_small_folders(&dir);
     let new = with_small_folders(&dir);
-    put(&old, [1..=1]).await;
+    put(&old, iter::once(1..=1)).await;
     put(&new, [2..=6, 7..=9]).await;
     put(&old, [2..=2, 3..=3, 4..=4]).await;
     assert_eq!(read(&new, 8).await, (records(0, 8..=9), None));
@@ -306,7 +306,7 @@ proptest! {
             let archive = Archive::new(Arc::new(store), Timeline::anonymous(0), CHANNEL);
             let (mut stored, mut unneeded) = (std::collections::BTreeSet::new(), 0);
             for (first, more, clean_up) in steps {
-                put(&archive, [first..=first + more]).await;
+                put(&archive, iter::once(first..=first + more)).await;
                 stored.extend(first..=first + more);
                 if let Some(lsn) = clean_up.filter(|lsn| Some(lsn) <= stored.last()) {
                     unneeded = unneeded.max(lsn);

@@ -55,7 +55,7 @@ impl Copied {
         let within_limit =
             |total: u64| Some(total + (size + ALIGNMENT) as u64).filter(|it| *it <= total_max);
         BYTES
-            .fetch_update(Relaxed, Relaxed, within_limit)
+            .try_update(Relaxed, Relaxed, within_limit)
             .map_err(|_| io::ErrorKind::OutOfMemory)?;
         let buffer = vec![0; size + ALIGNMENT];
         let start = buffer.as_ptr().align_offset(ALIGNMENT);

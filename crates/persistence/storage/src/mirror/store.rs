@@ -13,7 +13,6 @@
 //! back could answer none of their calls.
 
 use std::{
-    convert::Infallible,
     sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
@@ -238,7 +237,7 @@ impl MirroredStore {
     }
 
     /// Replaces many objects by a complete copy from time to time. One process does this for all.
-    pub async fn run_upkeep(&self) -> Infallible {
+    pub async fn run_upkeep(&self) -> ! {
         let mut looks = 0;
         loop {
             sleep(UPKEEP_EVERY).await;

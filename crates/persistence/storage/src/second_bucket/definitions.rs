@@ -1,7 +1,7 @@
 //! The task that copies definitions: it watches the metadata, and writes their mirror and history
 //! to the second bucket.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
@@ -58,7 +58,7 @@ impl Session<'_> {
 
     /// Copies every change after `revision`, until the watch fails because its history was
     /// compacted.
-    pub(super) async fn follow_definitions(&self, revision: u64) -> Result<Infallible, Failure> {
+    pub(super) async fn follow_definitions(&self, revision: u64) -> Result<!, Failure> {
         let progress = &self.parts.progress;
         let watch = self.parts.meta.watch("", revision).await?;
         let mut batches = watch.ready_chunks(BATCH_MAX);

@@ -3,7 +3,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    convert::Infallible,
     time::Duration,
 };
 
@@ -93,7 +92,7 @@ impl Files {
     }
 
     /// Copies files and deletes garbage, until the store has lost its marker or its definitions.
-    pub(super) async fn run(&mut self, session: &Session<'_>) -> Result<Infallible, Failure> {
+    pub(super) async fn run(&mut self, session: &Session<'_>) -> Result<!, Failure> {
         let progress = &session.parts.progress;
         let period = session.parts.retention / 4;
         let mut base_due = Instant::now();

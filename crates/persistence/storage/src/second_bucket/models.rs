@@ -1,6 +1,6 @@
 //! The task that copies the local models that the collections' functions run.
 
-use std::{collections::BTreeSet, convert::Infallible, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 use holdfast_types::Failure;
 
@@ -11,7 +11,7 @@ use crate::Digest;
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 impl Session<'_> {
-    pub(super) async fn copy_models(&self) -> Result<Infallible, Failure> {
+    pub(super) async fn copy_models(&self) -> Result<!, Failure> {
         let progress = &self.parts.progress;
         let mut copied = BTreeSet::new();
         let mut pause = BACKOFF;

@@ -1,6 +1,6 @@
 //! How far each of the second bucket's tasks is behind, and why.
 
-use std::{collections::BTreeMap, convert::Infallible, fmt, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
 use holdfast_meta::MetaStore;
 use holdfast_proto::persisted::mirror::Label;
@@ -233,7 +233,7 @@ impl Progress {
 
     /// Keeps the metrics up to date. [`Self::status`] returns a status until this future is
     /// dropped.
-    pub(super) async fn publish(&self) -> Infallible {
+    pub(super) async fn publish(&self) -> ! {
         struct Active<'p>(&'p Progress);
         impl Drop for Active<'_> {
             fn drop(&mut self) {

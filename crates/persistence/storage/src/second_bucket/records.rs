@@ -4,9 +4,7 @@
 //! acknowledged. Records are read from the log, but only once the first store has them: a server that
 //! is bootstrapped from that store gives the later positions to other records.
 
-use std::{
-    collections::VecDeque, convert::Infallible, ops::RangeInclusive, sync::Arc, time::Duration,
-};
+use std::{collections::VecDeque, ops::RangeInclusive, sync::Arc, time::Duration};
 
 use futures::{
     StreamExt, TryStreamExt,
@@ -138,7 +136,7 @@ impl Records {
     }
 
     /// Copies new records.
-    pub(super) async fn run(&self, session: &Session<'_>) -> Infallible {
+    pub(super) async fn run(&self, session: &Session<'_>) -> ! {
         tokio::select! {
             never = self.ask_owner(session) => never,
             never = self.keep_up(session) => never,
@@ -200,7 +198,7 @@ impl Records {
         Ok(())
     }
 
-    async fn ask_owner(&self, session: &Session<'_>) -> Infallible {
+    async fn ask_owner(&self, session: &Session<'_>) -> ! {
         let task = Task::Records(self.channel);
         let server = &session.parts.server;
         let progress = &session.parts.progress;
@@ -221,7 +219,7 @@ impl Records {
         }
     }
 
-    async fn keep_up(&self, session: &Session<'_>) -> Infallible {
+    async fn keep_up(&self, session: &Session<'_>) -> ! {
         let task = Task::Records(self.channel);
         let progress = &session.parts.progress;
         let mut pause = BACKOFF;
@@ -326,7 +324,7 @@ impl Records {
     /// Copies records that were skipped. At a standby site, the records from before its log reach
     /// the first store later, in the background. Also copies the records before the checkpoint at
     /// which copying began, which the log may be about to delete.
-    async fn fill_gaps(&self, session: &Session<'_>) -> Infallible {
+    async fn fill_gaps(&self, session: &Session<'_>) -> ! {
         let mut gaps: Vec<Passed> = Vec::new();
         loop {
             gaps.append(&mut self.positions.lock().passed);

@@ -92,7 +92,7 @@ struct World {
     server: Arc<FakeServer>,
     first: Arc<FaultyStore>,
     catalog: Arc<Catalog>,
-    running: Option<JoinHandle<Infallible>>,
+    running: Option<JoinHandle<!>>,
 }
 
 fn bucket() -> Arc<FaultyStore> {

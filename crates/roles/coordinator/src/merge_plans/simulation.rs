@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use holdfast_stream_node::FreshRows;
 use holdfast_types::PartitionId;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::*;
 use crate::tests::fixtures::{SHARD, manifest, segment};

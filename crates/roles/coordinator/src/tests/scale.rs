@@ -16,7 +16,7 @@ use holdfast_storage::{
     gc::{self, AgedObject, Condemned, Evidence},
 };
 use holdfast_types::{ShardId, Timestamp};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{
     fixtures,

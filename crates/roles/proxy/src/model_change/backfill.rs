@@ -133,7 +133,7 @@ impl<'p> Missing<'p> {
     async fn read(&self, pass: &Pass) -> Result<(Rows, Timestamp), Failure> {
         let proxy = self.proxy;
         let is_by_key = self.meta.schema.partition_key().is_some();
-        let scope = self.scope(Some(pass.partition).filter(|_| !is_by_key));
+        let scope = self.scope((!is_by_key).then_some(pass.partition));
         with_view!(proxy, &self.meta, scope, Guarantee::Strong, |view| async {
             let spec = QuerySpec {
                 fields: self.stored_fields(),

@@ -67,7 +67,7 @@ pub(super) fn chosen<'s>(
     let is_named = params(request)?
         .text(ANNS_FIELD)
         .is_some_and(|name| !name.is_empty());
-    Ok(Some(fields()).filter(|_| !is_named))
+    Ok((!is_named).then(fields))
 }
 
 /// Whether the queries are texts. What is wrong with them is reported when the search is parsed.

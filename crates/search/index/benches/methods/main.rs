@@ -13,7 +13,7 @@ use holdfast_index::{
     calibrate_hnsw, is_too_small_for_index, lay_out_fast,
 };
 use holdfast_types::Metric;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 /// The chosen method may cost this many times as much as the best.
 const RATIO_MAX: f64 = 1.5;

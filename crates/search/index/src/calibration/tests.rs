@@ -1,7 +1,7 @@
 //! Tests of the stored form, and of the rules between and beyond the fitted ones.
 
 use holdfast_types::Metric;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::*;
 use crate::{

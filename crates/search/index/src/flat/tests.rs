@@ -3,7 +3,7 @@
 use std::ops::Bound;
 
 use half::{bf16, f16};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::*;
 use crate::{BitSet, SparseRows};

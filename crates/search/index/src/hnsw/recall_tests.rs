@@ -4,7 +4,7 @@ use std::ops::Bound;
 
 use half::{bf16, f16};
 use holdfast_types::Metric;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use crate::{
     AllowedRows, Cancel, DistanceRange, Forced, HnswIndex, HnswParams, QueryVector, SearchMethod,

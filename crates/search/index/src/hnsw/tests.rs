@@ -6,7 +6,7 @@ use bytes::Bytes;
 use half::{bf16, f16};
 use holdfast_types::Metric;
 use proptest::prelude::*;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{
     write::{meta, tag},

@@ -4,7 +4,7 @@ use std::ops::Bound;
 
 use half::{bf16, f16};
 use holdfast_types::{Metric, VectorType};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{
     IvfIndex, IvfParams, IvfSearch, build_ivf,

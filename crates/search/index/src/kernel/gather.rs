@@ -169,7 +169,7 @@ fn neon(chunks: &[Chunk; ROWS]) -> Part {
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng, SeedableRng, rngs::StdRng};
+    use rand::{RngExt, SeedableRng, rngs::StdRng};
 
     use super::*;
     use crate::kernel::lookup::store;

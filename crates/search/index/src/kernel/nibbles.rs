@@ -124,7 +124,7 @@ fn avx2(table: &[[u8; GROUP_BYTES]], rows: &[u32], query: &[[i8; GROUP]], out: &
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng, SeedableRng, rngs::StdRng};
+    use rand::{RngExt, SeedableRng, rngs::StdRng};
 
     use super::*;
 

@@ -3,7 +3,7 @@
 use std::{cell::Cell, sync::Mutex};
 
 use holdfast_types::Metric;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{
     blocks::{PERIOD_SCANS, REPLACING_SCANS_MIN},

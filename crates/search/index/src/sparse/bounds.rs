@@ -111,7 +111,7 @@ pub(super) fn pair(word: u32) -> (f32, f32) {
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng, SeedableRng, rngs::StdRng};
+    use rand::{RngExt, SeedableRng, rngs::StdRng};
 
     use super::*;
 

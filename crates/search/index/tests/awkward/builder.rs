@@ -6,7 +6,7 @@ use holdfast_index::{
     HnswIndex, HnswParams, MergedIndex, QueryVector, VectorData, flat_search,
 };
 use holdfast_types::Metric;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 const PARAMS: HnswParams = HnswParams {
     m: 16,

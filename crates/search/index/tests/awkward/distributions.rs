@@ -1,6 +1,6 @@
 //! Seeded rows and queries that are hard for codes or for graphs.
 
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::SliceRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::SliceRandom};
 
 /// Number of queries of each set.
 const QUERIES: usize = 100;

@@ -155,7 +155,8 @@ pub(crate) fn unpack(file: &str, row: &[u8], out: &mut Vec<u8>) -> Result<(), Da
     let low = |bits: u64, count: u32| bits & ((1 << count) - 1);
     let mut id = 0_u64;
     let mut ascends = true;
-    for (at, entry) in out[start..].chunks_exact_mut(ENTRY_BYTES).enumerate() {
+    let (entries, _) = out[start..].as_chunks_mut::<ENTRY_BYTES>();
+    for (at, entry) in entries.iter_mut().enumerate() {
         let bits = packed.bits_from(at * packed.entry_bits());
         let gap = low(bits, packed.gap_bits);
         let count = low(bits >> packed.gap_bits, packed.frequency_bits) as u32 + 1;

@@ -324,7 +324,8 @@ pub(super) fn verify_tail(file: &str, bytes: &[u8], base: usize) -> Result<Foote
             "the integrity record has not one checksum for each block",
         ));
     }
-    let crcs: Option<Vec<u32>> = crcs.chunks_exact(HEX).map(hex).collect();
+    let (crcs, _) = crcs.as_chunks::<HEX>();
+    let crcs: Option<Vec<u32>> = crcs.iter().map(|digits| hex(digits)).collect();
     let crcs = crcs.ok_or_else(|| bad("a block's checksum is not a number"))?;
     Ok(Footer {
         body,

@@ -356,7 +356,8 @@ impl SealedSegment {
                 let schema = self.core.read_schema.get();
                 let analyzer = text::analyzer(&schema, access.field, cancel).ok()?;
                 let query = text::text_query(&analyzer, text, *mode).ok()?;
-                Some(index.rows(&query)).filter(|_| !cancel.is_cancelled())
+                let rows = index.rows(&query);
+                (!cancel.is_cancelled()).then_some(rows)
             }
             Predicate::Like { .. } | Predicate::Call { .. } | Predicate::Exists { .. } => None,
         }

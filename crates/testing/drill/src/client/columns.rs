@@ -7,7 +7,7 @@ use holdfast_proto::{
         StringArray, VectorField, field_data::Field, scalar_field, vector_field,
     },
 };
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{ClientError, CollectionSpec, KeySource};
 use crate::{history::Row, markers};

@@ -7,7 +7,7 @@ use std::{
 
 use holdfast_types::Pk;
 use parking_lot::Mutex;
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use tokio::{
     task::JoinSet,
     time::{Instant, Interval, MissedTickBehavior, interval, sleep},
@@ -316,8 +316,8 @@ impl Reader {
         let history = history.lock();
         let all = history.keys();
         let new = &all[all.len().saturating_sub(100)..];
-        let mut keys: Vec<i64> = new.choose_multiple(&mut self.rng, 4).copied().collect();
-        keys.extend(all.choose_multiple(&mut self.rng, 2));
+        let mut keys: Vec<i64> = new.sample(&mut self.rng, 4).copied().collect();
+        keys.extend(all.sample(&mut self.rng, 2));
         keys.sort_unstable();
         keys.dedup();
         if keys.is_empty() {

@@ -14,7 +14,7 @@ use holdfast_quorum_wal::QuorumWal;
 use holdfast_types::{ChannelId, Epoch, Lsn};
 use holdfast_wal::{AppendError, Wal, WalError, WalWriter};
 use parking_lot::Mutex;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::{
     sync::{Notify, Semaphore},
     time::{Instant, sleep},

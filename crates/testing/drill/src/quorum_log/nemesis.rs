@@ -14,7 +14,7 @@ use clap::ValueEnum;
 use holdfast_quorum_wal::{QuorumWal, TcpConnect};
 use holdfast_types::Lsn;
 use holdfast_wal::Wal;
-use rand::{Rng, rngs::StdRng, seq::SliceRandom};
+use rand::{RngExt, rngs::StdRng, seq::SliceRandom};
 use tokio::time::{Instant, sleep};
 
 use super::{cluster::LogCluster, history::Violation, load::Log};

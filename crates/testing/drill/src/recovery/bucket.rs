@@ -10,7 +10,7 @@ use std::{
 use anyhow::ensure;
 use futures::future::try_join_all;
 use holdfast_runtime::{Clock, SystemClock};
-use rand::Rng;
+use rand::RngExt;
 use serde_json::json;
 use tokio::{task::spawn_blocking, time::Instant};
 

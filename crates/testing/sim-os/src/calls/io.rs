@@ -1,7 +1,7 @@
 //! Calls on descriptors of any kind, and waiting for them.
 
 use std::{
-    ffi::{c_int, c_long, c_uint, c_ulong},
+    ffi::{c_int, c_long, c_uint, c_ulong, c_void},
     fs::File,
     os::fd::FromRawFd,
     slice,
@@ -40,18 +40,18 @@ replace! {
         }))
     }
 
-    fn read(fd: Fd, buffer: *mut u8, len: usize) -> isize where (fd >= FIRST) {
-        recv(fd, buffer, len, 0)
+    fn read(fd: Fd, buffer: *mut c_void, len: usize) -> isize where (fd >= FIRST) {
+        recv(fd, buffer.cast(), len, 0)
     }
 
-    fn write(fd: Fd, buffer: *const u8, len: usize) -> isize where (is_intercepted(fd)) {
-        let bytes = slice::from_raw_parts(buffer, len);
+    fn write(fd: Fd, buffer: *const c_void, len: usize) -> isize where (is_intercepted(fd)) {
+        let bytes = slice::from_raw_parts(buffer.cast::<u8>(), len);
         count(kernel::with(|kernel| match fd {
             FIRST.. => kernel.write(fd, bytes),
             libc::STDOUT_FILENO | libc::STDERR_FILENO => {
                 // Not through `io::stderr`, which the caller may have borrowed.
                 if let Some(lines) = kernel.capture(fd, bytes) {
-                    write(libc::STDERR_FILENO, lines.as_ptr(), lines.len());
+                    write(libc::STDERR_FILENO, lines.as_ptr().cast(), lines.len());
                 }
                 Ok(len)
             }
@@ -60,15 +60,15 @@ replace! {
     }
 
     fn writev(fd: Fd, parts: *const iovec, len: c_int) -> isize where (is_intercepted(fd)) {
-        let mut bytes = Vec::new();
+        let mut bytes: Vec<u8> = Vec::new();
         for part in slice::from_raw_parts(parts, len as usize) {
             bytes.extend_from_slice(slice::from_raw_parts(part.iov_base.cast(), part.iov_len));
         }
-        write(fd, bytes.as_ptr(), bytes.len())
+        write(fd, bytes.as_ptr().cast(), bytes.len())
     }
 
     fn send(fd: Fd, buffer: *const u8, len: usize, flags: c_int) -> isize where (fd >= FIRST) {
-        write(fd, buffer, len)
+        write(fd, buffer.cast(), len)
     }
 
     fn sendmsg(fd: Fd, message: *const libc::msghdr, flags: c_int) -> isize where (fd >= FIRST) {

@@ -7,7 +7,7 @@ use std::{
 };
 
 use libc::{clockid_t, timespec};
-use rand::RngCore;
+use rand::Rng;
 
 use crate::{
     kernel,

@@ -18,7 +18,7 @@ mod recovery;
 use std::{collections::BTreeSet, fmt};
 
 use anyhow::Context as _;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use self::{
     copies::{Class, CopyKind},

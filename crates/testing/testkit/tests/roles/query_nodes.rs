@@ -12,7 +12,7 @@ use holdfast_runtime::{Clock, ManualClock, SystemClock};
 use holdfast_testkit::{Change, Model, QueryNodes, Rig, Settings};
 use holdfast_types::ChannelId;
 use holdfast_wal::Wal;
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 /// Nodes in three zones.
 const NAMES: [&str; 4] = ["a1", "a2", "b1", "c1"];

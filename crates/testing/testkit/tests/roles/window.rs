@@ -28,7 +28,7 @@ use holdfast_runtime::{Clock, MemoryBudget};
 use holdfast_storage::{archive::Archive, timeline::Timeline};
 use holdfast_testkit::{Change, Model, Rig, Settings, rows, until};
 use holdfast_types::{ChannelId, Code, CollectionId, Failure, Timestamp};
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 use self::clocks::{NodeClock, OffsetClock};
 use crate::coordinator::{Running, components};

@@ -11,7 +11,7 @@ use std::{
     },
 };
 
-use redb::{BackendError, DatabaseError, StorageBackend, backends::FileBackend};
+use redb::{BackendError, StorageBackend, backends::FileBackend};
 #[cfg(test)]
 use rustix::io::Errno;
 
@@ -68,22 +68,22 @@ impl Backend {
         file: File,
         health: Arc<Health>,
         #[cfg(test)] faults: Arc<Faults>,
-    ) -> Result<Self, DatabaseError> {
+    ) -> io::Result<Self> {
         Ok(Self {
             file: file.try_clone()?,
-            inner: FileBackend::new(file)?,
+            inner: FileBackend::new(file),
             health,
             #[cfg(test)]
             faults,
         })
     }
 
-    fn write_through(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write_through(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         #[cfg(test)]
         if self.faults.no_writes.load(Ordering::Acquire)
             || (offset == 0 && self.faults.no_header.load(Ordering::Acquire))
         {
-            return Err(Errno::NOSPC.into());
+            return Err(BackendError::Io(Errno::NOSPC.into()));
         }
         self.inner.write(offset, data)
     }
@@ -126,35 +126,35 @@ impl Backend {
 }
 
 impl StorageBackend for Backend {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.inner.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.inner.read(offset, out)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let now = self.inner.len()?;
         if len > now {
-            self.grow(now, len)
+            Ok(self.grow(now, len)?)
         } else {
             self.inner.set_len(len)
         }
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         #[cfg(test)]
         if self.faults.no_sync.load(Ordering::Acquire) {
             self.health.sync_failed.store(true, Ordering::Release);
-            return Err(Errno::IO.into());
+            return Err(BackendError::Io(Errno::IO.into()));
         }
         self.inner.sync_data().inspect_err(|_| {
             self.health.sync_failed.store(true, Ordering::Release);
         })
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         if offset > 0 {
             return self.write_through(offset, data);
         }
@@ -168,7 +168,7 @@ impl StorageBackend for Backend {
         result
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.inner.close()
     }
 

@@ -101,7 +101,7 @@ impl Opener {
         let copy = InMemoryBackend::new();
         let copied = fs::read(&self.path).and_then(|bytes| {
             copy.set_len(bytes.len() as u64)?;
-            copy.write(0, &bytes)
+            Ok(copy.write(0, &bytes)?)
         });
         copied.map_err(|e| convert_io_error(&self.path, e))?;
         let database = Database::builder()
@@ -164,7 +164,7 @@ impl Opener {
             #[cfg(test)]
             Arc::clone(&self.faults),
         )
-        .map_err(|e| convert_error(&self.path, e.into()))?;
+        .map_err(|e| convert_io_error(&self.path, e))?;
         let database = Database::builder()
             .set_cache_size(CACHE_BYTES)
             .create_with_backend(backend)

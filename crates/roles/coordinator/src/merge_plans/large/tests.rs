@@ -106,7 +106,7 @@ fn full_segments_that_arrive_one_by_one_are_rewritten_twice_on_average() {
                     let segments = &mut manifest.segments;
                     let merged = segments.extract_if(.., |s| sources.contains(&s.id.0));
                     let bytes: u64 = merged.map(|s| s.bytes).sum();
-                    let run = Some(SegmentId(ids.start)).filter(|_| parts > 1);
+                    let run = (parts > 1).then_some(SegmentId(ids.start));
                     let new = ids.by_ref().take(parts as usize).map(|id| SegmentEntry {
                         clustering_run: run,
                         ..entry(id, bytes / u64::from(parts))

@@ -222,7 +222,7 @@ async fn a_missing_field_is_reported_as_milvus_reports_it() {
         ("price", "", Code::InvalidArgument),
         ("nope", "DOUBLE", Code::InvalidArgument),
     ] {
-        let given = Some(kv::pair("json_cast_type", cast)).filter(|_| !cast.is_empty());
+        let given = (!cast.is_empty()).then(|| kv::pair("json_cast_type", cast));
         let request = milvus::CreateIndexRequest {
             collection_name: "c".to_owned(),
             field_name: field.to_owned(),

@@ -4,7 +4,7 @@ use std::ops::Bound;
 
 use half::{bf16, f16};
 use proptest::{prelude::any, prop_assert, prop_assert_eq, proptest, sample::select};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::*;
 use crate::allow::BitSet;

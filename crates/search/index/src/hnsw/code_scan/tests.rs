@@ -7,7 +7,7 @@ use std::{
 };
 
 use holdfast_types::Metric;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::*;
 use crate::{

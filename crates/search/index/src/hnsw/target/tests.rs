@@ -1,7 +1,7 @@
 //! Tests of walks with a recall target, which may know the bound of other segments.
 
 use holdfast_types::Metric;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::*;
 use crate::{
