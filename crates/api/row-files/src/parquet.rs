@@ -4,7 +4,7 @@
 //! |----------|---------------------------------------------------------------|
 //! | `footer` | the end of a file, which describes the rest                   |
 //! | `schema` | which columns a file has, and that they are not nested deeply |
-//! | `logical` | times of Spark, UUIDs and geometries                         |
+//! | `logical` | times of Spark, undeclared text, UUIDs and geometries        |
 //! | `pandas` | the index of a data frame                                     |
 //! | `pages`  | reads and verifies pages, and reserves their memory           |
 //! | `header` | the header of a page                                          |
@@ -28,8 +28,8 @@ use ::parquet::{
     file::metadata::{FileMetaData, ParquetMetaData},
     schema::types::SchemaDescriptor,
 };
-use arrow_array::{Array, ArrayRef, cast::AsArray};
-use arrow_schema::{ArrowError, DataType as Arrow};
+use arrow_array::ArrayRef;
+use arrow_schema::DataType as Arrow;
 use holdfast_proto::{milvus::schema as wire, schema::decode};
 use holdfast_types::{CollectionSchema, DataType, Failure};
 
@@ -87,11 +87,7 @@ pub(crate) fn read(
     let found = ArrowReaderMetadata::try_new(Arc::clone(&metadata), plain.clone());
     let found = found.map_err(|error| damaged(&error))?;
     // Text stays in its pages. A short text that is repeated a million times takes no memory.
-    let options = plain.with_schema(Arc::new(logical::types(
-        found.schema(),
-        described,
-        is_bytes,
-    )));
+    let options = plain.with_schema(Arc::new(logical::types(found.schema(), described)));
     let known = ArrowReaderMetadata::try_new(Arc::clone(&metadata), options);
     let known = known.map_err(|error| damaged(&error))?;
     if known.schema().fields().len() != described.root_schema().get_fields().len() {
@@ -99,6 +95,10 @@ pub(crate) fn read(
             &"it has a group without columns: write it without that",
         ));
     }
+    let fields = found.schema().fields().iter().enumerate();
+    let stays_bytes: Vec<bool> = fields
+        .map(|(at, field)| !is_read[at] || (*field.data_type() == Arrow::Binary && is_bytes(at)))
+        .collect();
     let table = Table::new(source.name(), columns, schema);
     let selection = selection.for_file(Some(rows));
     let unreadable =
@@ -127,10 +127,14 @@ pub(crate) fn read(
                 break;
             };
             let batch = batch.map_err(|error| unreadable(&error))?;
-            let decoded = batch.schema_ref().fields().iter().zip(batch.columns());
-            for ((field, column), _) in decoded.zip(&is_read).filter(|it| *it.1) {
-                check_text(column).map_err(|error| {
-                    let name = field.name();
+            let mut decoded = batch.columns().to_vec();
+            for (at, column) in decoded
+                .iter_mut()
+                .enumerate()
+                .filter(|(at, _)| !stays_bytes[*at])
+            {
+                *column = logical::with_bytes_as_text(column).map_err(|error| {
+                    let name = batch.schema_ref().field(at).name();
                     damaged(&format!("rows from {next} on: field {name}: {error}"))
                 })?;
             }
@@ -144,8 +148,10 @@ pub(crate) fn read(
             while selected.start < end {
                 let first = selected.start;
                 let end = selected.end.min(end);
-                let batch = batch.slice((first - next) as usize, (end - first) as usize);
-                let values = logical::with_uuids_as_text(batch.columns(), described);
+                let slice =
+                    |it: &ArrayRef| it.slice((first - next) as usize, (end - first) as usize);
+                let sliced: Vec<ArrayRef> = decoded.iter().map(slice).collect();
+                let values = logical::with_uuids_as_text(&sliced, described);
                 let mut values = values.map_err(|error| damaged(&error))?;
                 values.extend(index.as_ref().map(|index| index.column(first..end)));
                 table.divide(&values, first, &mut cover, sink)?;
@@ -280,22 +286,6 @@ fn fixed_bytes(
 
 fn is_dense_vector(column: &Column) -> bool {
     matches!(column.target, Target::Field(field) if field.data_type.is_dense_vector())
-}
-
-/// Refuses bytes that are not valid text. The decoder checks only columns that the file declares as
-/// UTF-8, and trusts all others.
-fn check_text(column: &dyn Array) -> Result<(), ArrowError> {
-    let all = |columns: &[ArrayRef]| columns.iter().try_for_each(|column| check_text(column));
-    match column.data_type() {
-        Arrow::Utf8View => {
-            let bytes = column.as_string_view().clone().to_binary_view();
-            bytes.to_string_view().map(drop)
-        }
-        Arrow::List(_) => check_text(column.as_list::<i32>().values()),
-        Arrow::Map(..) => all(column.as_map().entries().columns()),
-        Arrow::Struct(_) => all(column.as_struct().columns()),
-        _ => Ok(()),
-    }
 }
 
 #[cfg(test)]

@@ -37,7 +37,7 @@ pub enum Fault {
     /// A get returns the object with one bit of this byte flipped (the position is taken modulo the
     /// length).
     FlippedBit(usize),
-    /// A get ends after this many bytes without an error.
+    /// A get announces and returns only this many bytes, without an error.
     Truncated(usize),
     /// The connection of a get breaks after this many bytes.
     Interrupted(usize),
@@ -292,7 +292,7 @@ impl ObjectStore for FaultyStore {
         let mut found = fail_after(fault, self.inner.get_opts(location, options).await?)?;
         found.meta = self.dates.lock().dated(found.meta);
         let meta = found.meta.clone();
-        let range = found.range.clone();
+        let mut range = found.range.clone();
         let attributes = found.attributes.clone();
         let extensions = found.extensions.clone();
         let bytes = match fault {
@@ -310,6 +310,9 @@ impl ObjectStore for FaultyStore {
             }
             _ => return Ok(found),
         };
+        if let Some(Fault::Truncated(_)) = fault {
+            range.end = range.start + bytes.len() as u64;
+        }
         let mut chunks = Vec::from_iter((!bytes.is_empty()).then_some(Ok(bytes)));
         if let Some(Fault::Interrupted(_)) = fault {
             chunks.push(Err(failed(

@@ -1,4 +1,4 @@
-//! What the bytes of a column mean, where the decoder does not say: INT96 times, UUIDs and geometries.
+//! What the bytes of a column mean, where the decoder does not say: INT96 times, text, UUIDs and geometries.
 
 use std::{collections::HashMap, slice::Iter, sync::Arc};
 
@@ -18,23 +18,13 @@ use serde_json::value::RawValue;
 /// The leaf columns of a schema, in depth-first order.
 type Leaves<'d> = Iter<'d, ColumnDescPtr>;
 
-/// The types to decode. Text and bytes are not copied out of their pages, and bytes are text unless
-/// `is_bytes` says otherwise of the column at that position.
-pub(super) fn types(
-    found: &Schema,
-    described: &SchemaDescriptor,
-    is_bytes: impl Fn(usize) -> bool,
-) -> Schema {
+/// Converts a leaf column.
+type Convert<'c> = dyn FnMut(&ArrayRef) -> Result<ArrayRef, ArrowError> + 'c;
+
+/// The types to decode. Text and bytes are not copied out of their pages.
+pub(super) fn types(found: &Schema, described: &SchemaDescriptor) -> Schema {
     let mut leaves = described.columns().iter();
-    let fields = found.fields().iter().enumerate();
-    let fields = fields.map(|(at, field)| {
-        let decoded = decoded(field, &mut leaves);
-        if *field.data_type() == Arrow::Binary && is_bytes(at) {
-            with_type(field, Arrow::BinaryView)
-        } else {
-            decoded
-        }
-    });
+    let fields = found.fields().iter().map(|it| decoded(it, &mut leaves));
     Schema::new(fields.collect::<Vec<_>>())
 }
 
@@ -46,7 +36,8 @@ fn decoded(field: &Field, leaves: &mut Leaves<'_>) -> FieldRef {
             Arrow::Struct(members.iter().map(|m| decoded(m, leaves)).collect())
         }
         single => match (single, leaves.next().map(|leaf| leaf.physical_type())) {
-            (Arrow::Utf8 | Arrow::Binary, _) => Arrow::Utf8View,
+            (Arrow::Utf8, _) => Arrow::Utf8View,
+            (Arrow::Binary, _) => Arrow::BinaryView,
             // Spark means UTC, and nanoseconds would overflow after the year 2262.
             (Arrow::Timestamp(..), Some(Type::INT96)) => {
                 Arrow::Timestamp(TimeUnit::Microsecond, Some("UTC".into()))
@@ -61,6 +52,14 @@ fn with_type(field: &Field, data_type: Arrow) -> FieldRef {
     Arc::new(field.clone().with_data_type(data_type))
 }
 
+/// The same column with its bytes as text, which some programs write without declaring it. Fails unless they are UTF-8.
+pub(super) fn with_bytes_as_text(column: &ArrayRef) -> Result<ArrayRef, ArrowError> {
+    map_leaves(column, &mut |leaf| match leaf.as_binary_view_opt() {
+        Some(bytes) => Ok(Arc::new(bytes.clone().to_string_view()?)),
+        None => Ok(Arc::clone(leaf)),
+    })
+}
+
 /// The same columns with each UUID as its usual text.
 pub(super) fn with_uuids_as_text(
     columns: &[ArrayRef],
@@ -70,9 +69,20 @@ pub(super) fn with_uuids_as_text(
         return Ok(columns.to_vec());
     }
     let mut leaves = described.columns().iter();
+    let mut as_text = |leaf: &ArrayRef| -> Result<ArrayRef, ArrowError> {
+        if !leaves.next().is_some_and(is_uuid) {
+            return Ok(Arc::clone(leaf));
+        }
+        Ok(match leaf.as_fixed_size_binary_opt() {
+            Some(uuids) => Arc::new(StringViewArray::from_iter(
+                uuids.iter().map(|it| it.map(uuid_text)),
+            )),
+            None => Arc::clone(leaf),
+        })
+    };
     columns
         .iter()
-        .map(|column| uuids(column, &mut leaves))
+        .map(|column| map_leaves(column, &mut as_text))
         .collect()
 }
 
@@ -80,12 +90,13 @@ fn is_uuid(leaf: &ColumnDescPtr) -> bool {
     matches!(leaf.logical_type_ref(), Some(LogicalType::Uuid))
 }
 
-fn uuids(column: &ArrayRef, leaves: &mut Leaves<'_>) -> Result<ArrayRef, ArrowError> {
+/// The same column with each of its leaf columns converted, in depth-first order.
+fn map_leaves(column: &ArrayRef, convert: &mut Convert<'_>) -> Result<ArrayRef, ArrowError> {
     let nulls = column.nulls().cloned();
     Ok(match column.data_type() {
         Arrow::List(item) => {
             let list = column.as_list::<i32>();
-            let items = uuids(list.values(), leaves)?;
+            let items = map_leaves(list.values(), convert)?;
             let item = with_type(item, items.data_type().clone());
             Arc::new(ListArray::try_new(
                 item,
@@ -96,7 +107,7 @@ fn uuids(column: &ArrayRef, leaves: &mut Leaves<'_>) -> Result<ArrayRef, ArrowEr
         }
         Arrow::Map(entry, is_sorted) => {
             let map = column.as_map();
-            let entries = uuids_of_members(map.entries(), leaves)?;
+            let entries = map_members(map.entries(), convert)?;
             let entry = with_type(entry, entries.data_type().clone());
             Arc::new(MapArray::try_new(
                 entry,
@@ -106,26 +117,19 @@ fn uuids(column: &ArrayRef, leaves: &mut Leaves<'_>) -> Result<ArrayRef, ArrowEr
                 *is_sorted,
             )?)
         }
-        Arrow::Struct(_) => Arc::new(uuids_of_members(column.as_struct(), leaves)?),
-        _ => match (
-            leaves.next().is_some_and(is_uuid),
-            column.as_fixed_size_binary_opt(),
-        ) {
-            (true, Some(all)) => Arc::new(
-                all.iter()
-                    .map(|one| one.map(uuid_text))
-                    .collect::<StringViewArray>(),
-            ),
-            _ => Arc::clone(column),
-        },
+        Arrow::Struct(_) => Arc::new(map_members(column.as_struct(), convert)?),
+        _ => convert(column)?,
     })
 }
 
-fn uuids_of_members(
+fn map_members(
     structs: &StructArray,
-    leaves: &mut Leaves<'_>,
+    convert: &mut Convert<'_>,
 ) -> Result<StructArray, ArrowError> {
-    let members = structs.columns().iter().map(|member| uuids(member, leaves));
+    let members = structs
+        .columns()
+        .iter()
+        .map(|member| map_leaves(member, convert));
     let members: Vec<ArrayRef> = members.collect::<Result<_, _>>()?;
     let fields = structs.fields().iter().zip(&members);
     let fields = fields

@@ -10,6 +10,7 @@ use ::parquet::{
 use arrow_array::{
     ArrayRef, BinaryArray, BooleanArray, Float32Array, Int64Array, ListArray, RecordBatch,
     StringArray,
+    builder::{BinaryBuilder, ListBuilder},
     types::{Float32Type, Int64Type},
 };
 
@@ -143,6 +144,15 @@ fn only_text_is_read_as_text() {
     for wrong in [b"\xff".as_slice(), b"more than fits in a view \xff"] {
         check_refused("a.parquet", &with(wrong), "field text: ");
     }
+}
+
+#[test]
+fn a_column_that_is_left_out_may_hold_any_bytes() {
+    let mut lists = ListBuilder::new(BinaryBuilder::new());
+    lists.append_value([Some(b"\xff")]);
+    let index = ("__index_level_0__", Arc::new(lists.finish()) as ArrayRef);
+    let content = file(vec![("id", ids(1)), index], snappy());
+    assert_eq!(rows_of(&read_all("a.parquet", &content)), [(0, 1)]);
 }
 
 #[test]

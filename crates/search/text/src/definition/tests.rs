@@ -287,7 +287,7 @@ fn hostile_definitions_are_refused_quickly() {
     assert_eq!(synonyms, "`w0` has more than 32 synonyms");
     let regex = error(r#"{"type": "regex", "expr": "((((a{100}){100}){100}){100})"}"#);
     assert!(regex.contains("more than 1048576 bytes"), "{regex}");
-    let calls = error(r#"{"type": "regex", "expr": "(a|b\\g<1>\\g<1>\\g<1>)"}"#);
+    let calls = error(r#"{"type": "regex", "expr": "(a|b\\g<1>c\\g<1>d\\g<1>)"}"#);
     assert!(calls.starts_with("is not valid"), "{calls}");
     let long = "a".repeat(1001);
     let long = error(&format!(r#"{{"type": "regex", "expr": "{long}"}}"#));

@@ -18,7 +18,7 @@ const LEN_MAX: usize = 1_000;
 const BYTES_MAX: usize = 1 << 20;
 /// Maximum size of all compiled parts together.
 const ALL_BYTES_MAX: usize = 8 << 20;
-/// Maximum steps of a compiled expression. One that calls its own groups, as `(a|b\g<1>\g<1>\g<1>)` does,
+/// Maximum steps of a compiled expression. One that calls its own groups, as `(a|b\g<1>c\g<1>d\g<1>)` does,
 /// would have billions.
 const STEPS_MAX: usize = 1_000;
 /// Maximum items of a regular expression, with counted repetitions expanded. A pass over a term

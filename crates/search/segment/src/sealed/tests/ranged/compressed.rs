@@ -248,12 +248,11 @@ fn invalid_frames_with_correct_checksums_are_damage() {
     let frames = stored.batches[0].column(at).as_binary::<i32>();
     let good = frames.value(60);
     let compressed = |bytes: &[u8]| zstd::bulk::compress(bytes, 1).unwrap();
+    let mut without_size = zstd::bulk::Compressor::new(1).unwrap();
+    without_size.include_contentsize(false).unwrap();
     for (frame, problem) in [
         (compressed(&vec![b'a'; 1 << 20]), "above the limit"),
-        (
-            zstd::stream::encode_all(&b"abc"[..], 1).unwrap(),
-            "names no size",
-        ),
+        (without_size.compress(b"abc").unwrap(), "names no size"),
         (compressed(b"\xff\xfe"), "not UTF-8"),
         ([good, good].concat(), "not one frame"),
         (good[..good.len() - 1].to_vec(), "not one frame"),

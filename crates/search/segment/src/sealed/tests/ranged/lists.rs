@@ -158,6 +158,10 @@ fn searches_by_element_and_by_lists_find_the_same_by_ranges() {
 fn golden_bytes_are_read_and_written() {
     let golden = Bytes::from_static(include_bytes!("vector-102.arrow"));
     let stored = crate::file::arrow::read("golden", &golden).unwrap();
+    // Releases up to 0.6.0 have padded the magic to 64 bytes.
+    let padded = Bytes::from_static(include_bytes!("vector-102-padded.arrow"));
+    let released = crate::file::arrow::read("padded", &padded).unwrap();
+    assert_eq!(released.batches, stored.batches);
     let schema = schema(VectorType::Float, 2);
     let lists = stored.batches[0].column(0);
     let column = VectorColumn::from_rows(&schema.fields[1], lists).unwrap();
