@@ -82,13 +82,35 @@ def setup(run: Run) -> str:
 
 @block
 def headlines(run: Run) -> str:
-    cases = run.figures("engines")["cases"]
-    rate = {name: number(it["queries_per_second"]) for name, it in cases["throughput"].items()}
-    wait = {name: number(it["elapsed_ms"]) for name, it in cases["single"].items()}
+    results = run.figures("engines")
+    cases = results["cases"]
+
+    def row(title: str, by_server: dict[str, Any], figure: str, best_of: Callable[..., Any] = min) -> list[Any]:
+        values = {label: by_server[name][figure] for name, label in SERVERS.items() if name in by_server}
+        own = values.pop("Holdfast")
+        best = best_of(values, key=values.__getitem__)
+        return [title, own, f"{number(values[best])} ({best})"]
+
+    rows = [
+        row("searches a second, with 16 clients on the same cores", cases["throughput"], "queries_per_second", max),
+        row("one Python client's wait for a search, ms", cases["single"], "elapsed_ms"),
+        row("CPU time for that search, ms", cases["single"], "cpu_ms"),
+        row("for one of 100 queries in a call", cases["batch"], "cpu_ms"),
+        row("for a search whose filter passes 1 % of the rows", cases["filter-1"], "cpu_ms"),
+        row("CPU time to insert and index the rows, s", results["servers"], "build_cpu_seconds"),
+    ]
+    return table(["", "Holdfast", "the best other server"], rows)
+
+
+@block
+def row_bytes(run: Run) -> str:
+    found = run.figures("bytes")
+    kinds = ("texts and metadata", "vectors and terms", "indexes")
+    full, half = (sum(found[f"{kind}, {bits} bits"] for kind in kinds) / found["rows"] for bits in (32, 16))
     return (
-        f"With 16 clients on the same cores, Holdfast answers {rate['holdfast']} searches a second, Redis {rate['redis']}, "
-        f"pgvector {rate['pgvector']} and Milvus {rate['milvus']}. A single Python client waits {wait['holdfast']} ms "
-        f"for Holdfast, {wait['redis']} ms for Redis and {wait['pgvector']} ms for pgvector."
+        f"A passage of 1,000 characters takes {number(full)} bytes with its embedding, its metadata and the indexes for "
+        f"vectors and keywords, or {number(half)} if the embedding is stored in 16 bits. "
+        f"As Parquet, without indexes, it takes {number(found['Parquet'] / found['rows'])}."
     )
 
 
@@ -167,7 +189,8 @@ def growth(run: Run) -> str:
 @block
 def loads(run: Run) -> str:
     sets = run.figures("recall") + run.figures("growth")
-    return table(["set", "CPU time, s"], ([it["title"], it["load_cpu_seconds"]] for it in sets))
+    rows = ([it["title"], it["load_cpu_seconds"], it["refinement_cpu_seconds"]] for it in sets)
+    return table(["CPU time, s", "the load", "denser graphs"], rows)
 
 
 @block
