@@ -32,7 +32,7 @@ class Run:
     """The folder of one measurement. Another binary, set or machine gets another folder, so figures never mix."""
 
     def __init__(self, binary: Path, data: Path, work: Path):
-        self.binary, self.data, self.work = binary, data, work
+        self.binary, self.work = binary, work
         printed = subprocess.run([binary, "--version"], capture_output=True, text=True, check=True).stdout
         self.version = printed.split()[1]
         self.machine = machine()
@@ -40,6 +40,10 @@ class Run:
             identity = f"{hashlib.file_digest(file, 'sha256').hexdigest()} {data} {self.machine}"
         self.folder = work / hashlib.sha256(identity.encode()).hexdigest()[:12]
         self.folder.mkdir(parents=True, exist_ok=True)
+        # Tables and plots call a set by the name of its file.
+        self.data = self.folder / ("embeddings.npy" if data.is_file() else "embeddings")
+        self.data.unlink(missing_ok=True)
+        self.data.symlink_to(data)
         note(f"figures and logs are in {self.folder}")
 
     def has_figures(self, step: Step) -> bool:
