@@ -200,7 +200,7 @@ class Drills:
         with self._sites({"REGION__SYNCHRONOUS": "wait"}) as (regions, ledger):
             regions.add_standby()
             old, new = regions.sites
-            old.wait_for("primary", is_synchronous=True)
+            regions.wait_until_paired()
             writes = [ledger.write(old, 1) for _ in range(50)]
             median, longest = np.percentile([write.ended - write.began for write in writes], [50, 100]) * 1000
             record("synchronous insert, ms", median)

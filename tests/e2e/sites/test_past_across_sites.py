@@ -289,7 +289,7 @@ def test_a_synchronous_snapshot_is_at_the_standby_when_its_call_returns(tmp_path
         create(east, "default")
         put(east, "default", range(4_000))
         running.add_standby()
-        east.wait_for("primary", is_synchronous=True)
+        running.wait_until_paired()
         do(east, "create_snapshot", "s", "books")
         east.kill9()
         west.region("failover", "--assume-dead")

@@ -139,7 +139,7 @@ def test_a_seeding_that_does_not_fit_says_so(small_disk, tmp_path, servers):
     small_log = {"HOLDFAST_WAL__SEGMENT_BYTES": "65536", "HOLDFAST_WAL__RESERVE_BYTES": "1MiB"}
     with run_regions(tmp_path, servers, env=small_log) as regions:
         create(regions.east)
-        put(regions.east, range(200), noise(50_000))
+        put(regions.east, range(400), noise(50_000))
         regions.east.operate("store", "purge", "books")
         regions.west.data_dir = small_disk / "west"
         with pytest.raises(StartFailed, match="the copy of the primary does not fit"):

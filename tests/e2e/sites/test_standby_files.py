@@ -60,7 +60,7 @@ def test_a_synchronous_restore_is_done_once_the_standby_has_its_files(start_regi
         create(east, "other")
         regions.add_standby()
         restart(west, TRICKLE)
-        east.wait_for("primary", is_synchronous=True)
+        regions.wait_until_paired()
         restoring = pool.submit(east.operate, "restore", "dropped", "books")
         wait_until_copying(west)
         put(east, [1], "meanwhile", "other")

@@ -134,6 +134,16 @@ class Regions:
         """Starts `west`, and waits until it has caught up."""
         self.west.start(timeout).wait_for("standby", timeout)
 
+    def wait_until_paired(self) -> None:
+        """Waits until `east` replicates synchronously and `west` knows it, so that a failover needs no `--force`."""
+        self.east.wait_for("primary", is_synchronous=True)
+
+        def has_heard():
+            heard = self.west.state().get("protection", {}).get("last_partner") or {}
+            return heard.get("site") == self.west.name
+
+        wait_until("west has heard that east waits for it", has_heard, TIMEOUT, interval=0.05)
+
     def by_role(self) -> tuple[Site, Site]:
         """The site with the higher term that says it is primary, and the other."""
 

@@ -182,6 +182,8 @@ fn gcs(
     let builder = GoogleCloudStorageBuilder::new()
         .with_bucket_name(&options.bucket)
         .with_base_url(&options.service_url())
+        // Bulk deletes need the JSON API, and all other calls only the XML API.
+        .with_disable_bulk_delete(true)
         .with_client_options(connections.clone())
         .with_retry(retry(options));
     credentials.for_gcs(builder)
