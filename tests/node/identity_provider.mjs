@@ -1,6 +1,7 @@
 // A certified OpenID Connect provider: node identity_provider.mjs SETTINGS.json.
 // Every name can log in, without a password. The part before a hyphen is its group.
 
+import { randomUUID } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { createServer } from 'node:https';
 import Provider from 'oidc-provider';
@@ -13,10 +14,11 @@ const provider = new Provider(issuer, {
   jwks: { keys },
   cookies: { keys: ['only for tests'] },
   pkce: { required: () => true },
-  claims: { email: ['email'], profile: ['groups'] },
+  claims: { email: ['email'], profile: ['groups', 'jti'] },
   conformIdTokenClaims: false,
   issueRefreshToken: () => true,
-  findAccount: (_, sub) => ({ accountId: sub, claims: () => ({ sub, email: `${sub}@shop.test`, groups: groupsOf(sub) }) }),
+  // Without `jti`, a token that is renewed within the same second would equal the one before.
+  findAccount: (_, sub) => ({ accountId: sub, claims: () => ({ sub, email: `${sub}@shop.test`, groups: groupsOf(sub), jti: randomUUID() }) }),
   extraTokenClaims: (_, token) => ({ groups: groupsOf(token.clientId) }),
   // The provider's own pages load a font from the internet.
   renderError: (context, problem) => { context.body = problem; },

@@ -7,6 +7,7 @@ use std::path::Path;
 use bytesize::ByteSize;
 use figment::{
     Error, Metadata, Profile, Provider,
+    error::Origin,
     providers::{Data, Env, Format},
     value::{Dict, Map, Value},
 };
@@ -190,7 +191,23 @@ pub(super) fn explain(error: &Error, defaults: &Dict) -> String {
         }
         _ => String::new(),
     };
-    format!("{error}{hint}")
+    format!("{}{}{hint}", error.kind, place(error))
+}
+
+/// The key that an error is about, and the source that has set it.
+fn place(error: &Error) -> String {
+    let key = match error.path.join(".") {
+        key if key.is_empty() => key,
+        key => format!(" for key {key:?}"),
+    };
+    // The last source overrides the others, among which are the defaults.
+    let Some(Origin { metadata, .. }) = error.origins().last() else {
+        return key;
+    };
+    match &metadata.source {
+        Some(file) => format!("{key} in {file} {}", metadata.name),
+        None => format!("{key} in {}", metadata.name),
+    }
 }
 
 #[cfg(test)]

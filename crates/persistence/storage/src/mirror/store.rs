@@ -209,6 +209,15 @@ impl MirroredStore {
     /// # Errors
     /// [`AttachError::Outdated`] if the metadata store went back in time.
     pub async fn attach(&self, mirror: Mirror) -> Result<(), AttachError> {
+        self.attach_without_writing(mirror).await?;
+        Ok(self.0.settle().await?)
+    }
+
+    /// Like [`Self::attach`], but leaves the earlier changes to the next write, such as [`Self::copy_all`].
+    ///
+    /// # Errors
+    /// As [`Self::attach`].
+    pub async fn attach_without_writing(&self, mirror: Mirror) -> Result<(), AttachError> {
         let (Position { timeline, .. }, _) = mirror.compare(&*self.0.inner).await?;
         let Timeline { server, .. } = Timeline::of(&*self.0.inner)
             .await
@@ -218,7 +227,7 @@ impl MirroredStore {
             timeline,
             server,
         });
-        Ok(self.0.settle().await?)
+        Ok(())
     }
 
     /// Demands a complete copy, so that the mirror has everything, no matter which process wrote
