@@ -44,7 +44,12 @@ class SymphonyQg(Peer):
 
         started = time.process_time()
         index = rabitqlib.SymqgIndex(
-            self.dim, nbits=32, max_degree=2 * self.m, ef_construction=self.ef_construction, metric=self.metric, seed=7
+            self.dim,
+            nbits=32,
+            max_degree=2 * self.m,
+            ef_construction=self.ef_construction,
+            metric="ip" if self.metric == "ip" else "l2",
+            seed=7,
         )
         index.add(rows, num_threads=1)
         spent = time.process_time() - started

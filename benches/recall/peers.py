@@ -12,6 +12,7 @@ import shutil
 import time
 from collections.abc import Callable
 from pathlib import Path
+from typing import Literal
 
 import faiss
 import numpy as np
@@ -118,7 +119,7 @@ class SymphonyQG(Peer):
 
     def _build(self, folder: Path) -> None:
         # Rows for COSINE have length one, so their Euclidean distances have the same order.
-        metric = "ip" if self._vectors.metric == "IP" else "l2"
+        metric: Literal["ip", "l2"] = "ip" if self._vectors.metric == "IP" else "l2"
         index = rabitqlib.SymqgIndex(self._vectors.rows.shape[1], max_degree=32, metric=metric, seed=1)
         index.add(self._vectors.rows, num_threads=1)
         index.save(folder / "index")
