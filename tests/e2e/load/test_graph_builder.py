@@ -66,5 +66,5 @@ def test_both_builders_have_the_same_recall_and_the_log_names_them(start_server)
 
 def test_an_unknown_builder_is_refused_at_the_start(start_server):
     server = start_server(ready=False, env={"HOLDFAST_WORKER__GRAPH_BUILDER": "hnswlib"})
-    with pytest.raises(StartFailed, match='`hnsw_rs`.* "worker.graph_builder" in `HOLDFAST_`'):
+    with pytest.raises(StartFailed, match='`holdfast` or `hnsw_rs`.* "worker.graph_builder" in `HOLDFAST_`'):
         server.start()
