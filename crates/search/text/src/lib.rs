@@ -13,7 +13,7 @@
 //! | [`version`]    | the versions of the rules, and how a field keeps its own           |
 //! | `query_stop_words` | the words that BM25 leaves out of queries                      |
 //! | `token`        | tokens, and where they stand among the words of their text         |
-//! | `unicode`      | combining marks, and the composed form of texts                    |
+//! | `unicode`      | letters, case, combining marks, and the composed form of texts     |
 //! | `stop`         | ends work that nobody waits for                                    |
 //! | `definition`   | `analyzer_params` to a chain of a tokenizer and filters            |
 //! | `chain`        | a tokenizer and the filters after it                               |

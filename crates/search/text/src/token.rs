@@ -1,6 +1,6 @@
 //! Tokens, and their positions among the words of their text.
 
-use crate::filters::is_punctuation_or_space;
+use crate::{filters::is_punctuation_or_space, unicode::is_alphanumeric};
 
 /// A token of a text.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -40,7 +40,7 @@ impl Kind {
     /// Classifies a piece from a tokenizer that also emits the spaces and punctuation between
     /// words.
     pub(crate) fn of_any(piece: &str) -> Self {
-        if piece.chars().any(char::is_alphanumeric) {
+        if piece.chars().any(is_alphanumeric) {
             Self::Word
         } else if piece.starts_with(char::is_whitespace) {
             Self::Space
@@ -53,7 +53,7 @@ impl Kind {
 
     /// Classifies the text between a definition's delimiters as a word or a symbol.
     pub(crate) fn of_delimited(piece: &str) -> Self {
-        if piece.chars().any(char::is_alphanumeric) {
+        if piece.chars().any(is_alphanumeric) {
             Self::Word
         } else {
             Self::Symbol

@@ -28,7 +28,7 @@ use crate::{
     definition::named,
     params::{InvalidAnalyzer, Param},
     token::{Form, Kind, Part},
-    unicode::{compose, is_typographic},
+    unicode::{compose, is_alphanumeric, is_typographic},
     version::Rules,
 };
 
@@ -83,7 +83,7 @@ pub(crate) fn start(param: &Param<'_>) -> Result<Chain, InvalidAnalyzer> {
 /// The standard tokenizer, which emits runs of letters and digits.
 pub(crate) fn standard(rules: Rules) -> Chain {
     if rules.is_first() {
-        Chain::new(Runs(char::is_alphanumeric, rules))
+        Chain::new(Runs(is_alphanumeric, rules))
     } else {
         Chain::new(Words(rules))
     }

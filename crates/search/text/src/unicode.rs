@@ -1,12 +1,39 @@
-//! Combining marks, and the composed form (NFC) in which texts are analyzed.
+//! Letters, case, combining marks, and the composed form (NFC) in which texts are analyzed.
+//!
+//! Terms are stored, so all of this follows Unicode 17, from a pinned version of ICU4X. Methods such as
+//! [`char::is_alphanumeric`] follow the Unicode of the compiler, and would change the terms with it.
 
 use std::{borrow::Cow, ops::Range};
 
+use icu_casemap::CaseMapper;
 use icu_normalizer::ComposingNormalizerBorrowed;
 use icu_properties::{
-    CodePointMapData,
-    props::{GeneralCategory, GeneralCategoryGroup},
+    CodePointMapData, CodePointSetData,
+    props::{Alphabetic, GeneralCategory, GeneralCategoryGroup},
 };
+
+/// Whether a character is a letter or a number.
+#[inline]
+pub(crate) fn is_alphanumeric(c: char) -> bool {
+    if c.is_ascii() {
+        c.is_ascii_alphanumeric()
+    } else {
+        is_alphanumeric_outside_ascii(c)
+    }
+}
+
+fn is_alphanumeric_outside_ascii(c: char) -> bool {
+    let category = CodePointMapData::<GeneralCategory>::new().get(c);
+    // Some marks and symbols are alphabetic too. Searching that set is slower than looking up the category.
+    GeneralCategoryGroup::Letter.contains(category)
+        || GeneralCategoryGroup::Number.contains(category)
+        || CodePointSetData::new::<Alphabetic>().contains(c)
+}
+
+/// The lowercase form of a character, whatever its neighbours are. `İ` becomes a plain `i`.
+pub(crate) fn to_lowercase(c: char) -> char {
+    CaseMapper::new().simple_lowercase(c)
+}
 
 /// Whether a character is written over, under or beside the one before it. The frame that makes an emoji of a digit
 /// does not count.
@@ -108,6 +135,16 @@ mod tests {
     use icu_normalizer::DecomposingNormalizerBorrowed;
 
     use super::*;
+
+    #[test]
+    fn letters_and_case_are_those_of_the_stored_terms() {
+        let all = || '\0'..=char::MAX;
+        let letters = String::from_iter(all().filter(|&c| is_alphanumeric(c)));
+        let lowered = String::from_iter(all().map(to_lowercase));
+        // The checksums of the same texts from the standard library of Rust 1.95, which has Unicode 17.
+        assert_eq!(crc32fast::hash(letters.as_bytes()), 0x6083_fc5a);
+        assert_eq!(crc32fast::hash(lowered.as_bytes()), 0xafc9_0c65);
+    }
 
     #[test]
     fn composing_by_pieces_is_composing_the_whole() {

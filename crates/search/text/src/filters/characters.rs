@@ -7,7 +7,7 @@ use regex::Regex;
 
 use crate::{
     chain::Filter,
-    unicode::{compose, is_mark},
+    unicode::{compose, is_mark, to_lowercase},
     version::Rules,
 };
 
@@ -17,13 +17,11 @@ pub(crate) fn lowercase(rules: Rules) -> Filter {
         if term.is_ascii() {
             term.make_ascii_lowercase();
         } else if rules.is_first() {
-            *term = term.chars().flat_map(char::to_lowercase).collect();
+            // In the first version, `İ` keeps its dot as a mark.
+            let dotted = term.replace('İ', "i\u{307}");
+            *term = dotted.chars().map(to_lowercase).collect();
         } else {
-            // Only `İ` becomes two characters: `i`, and a mark for the dot that `i` has anyway.
-            *term = term
-                .chars()
-                .filter_map(|c| c.to_lowercase().next())
-                .collect();
+            *term = term.chars().map(to_lowercase).collect();
             // Some letters have a composed form only when they are lowercase.
             compose(term);
         }

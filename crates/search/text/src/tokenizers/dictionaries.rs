@@ -12,7 +12,7 @@ use crate::{
     params::{InvalidAnalyzer, Param, Params},
     stop::Stop,
     token::{Kind, Part},
-    unicode::{is_joiner, is_mark},
+    unicode::{is_alphanumeric, is_joiner, is_mark},
     version::Rules,
 };
 
@@ -174,7 +174,7 @@ fn is_within_word(text: &str, at: usize) -> bool {
     let is_spelled = |c: char| {
         let has_spaces =
             matches!(c, '\0'..='\u{dff}' | '\u{10a0}'..='\u{10ff}' | '\u{1e00}'..='\u{1fff}');
-        (has_spaces && (c.is_alphanumeric() || is_mark(c))) || is_joiner(c)
+        (has_spaces && (is_alphanumeric(c) || is_mark(c))) || is_joiner(c)
     };
     let are_english = before.is_ascii() && after.is_ascii();
     (is_mark(after) && !before.is_whitespace())
@@ -201,7 +201,7 @@ impl Tokenizer for AnyLanguage {
                 return;
             }
             let piece = &text[start..end];
-            let is_wanted = !self.only_words || piece.chars().any(char::is_alphanumeric);
+            let is_wanted = !self.only_words || piece.chars().any(is_alphanumeric);
             if self.rules.is_first() {
                 characters = characters.end..characters.end + piece.chars().count();
                 if is_wanted {

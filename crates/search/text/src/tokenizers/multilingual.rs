@@ -13,7 +13,7 @@ use crate::{
     definition::DEFINITION_BYTES_MAX,
     stop::Stop,
     token::Kind,
-    unicode::{is_joiner, is_mark},
+    unicode::{is_alphanumeric, is_joiner, is_mark},
     version::{self, Rules},
 };
 
@@ -83,7 +83,7 @@ fn lacks_spaces(c: char) -> bool {
                     | Script::Khmer
                     | Script::Myanmar
             );
-            is_in_script && c.is_alphanumeric()
+            is_in_script && is_alphanumeric(c)
         }
     }
 }

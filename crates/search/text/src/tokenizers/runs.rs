@@ -10,7 +10,7 @@ use crate::{
     params::{InvalidAnalyzer, Param, Params},
     stop::Stop,
     token::Kind,
-    unicode::{is_joiner, is_mark},
+    unicode::{is_alphanumeric, is_joiner, is_mark},
     version::Rules,
 };
 
@@ -46,9 +46,8 @@ impl Tokenizer for Words {
 pub(super) fn words(text: &str) -> impl Iterator<Item = Range<usize>> {
     let mut end = 0;
     iter::from_fn(move || {
-        let start = end + text[end..].find(char::is_alphanumeric)?;
-        let len =
-            text[start..].find(|c: char| !(c.is_alphanumeric() || is_mark(c) || is_joiner(c)));
+        let start = end + text[end..].find(is_alphanumeric)?;
+        let len = text[start..].find(|c: char| !(is_alphanumeric(c) || is_mark(c) || is_joiner(c)));
         end = len.map_or(text.len(), |len| start + len);
         Some(start..start + text[start..end].trim_end_matches(is_joiner).len())
     })
