@@ -13,10 +13,7 @@ use holdfast_meta_etcd::{
 use holdfast_quorum_wal::registry::cluster_id;
 use holdfast_runtime::{Clock, Shutdown};
 use holdfast_settings::Config;
-use holdfast_storage::{
-    Mirror, MirroredStore, Store,
-    mirror::{AttachError, MirrorError},
-};
+use holdfast_storage::{Mirror, MirroredStore, Store, mirror::AttachError};
 use holdfast_stores::{Claimant, DataDir};
 use holdfast_wal_protocol::messages::ClusterId;
 use object_store::ObjectStore;
@@ -103,9 +100,6 @@ impl Metadata {
                     let what = format!("revision {}", mirrored.revision);
                     let text = outdated_message("the object store", &what);
                     report_rollback(&self.etcd, &text).await;
-                }
-                Err(AttachError::Mirror(error @ MirrorError::Superseded { .. })) => {
-                    return Err(error.into());
                 }
                 Err(error) => wait_for_store(&error.into()).await,
             }

@@ -155,7 +155,7 @@ pub async fn mirror(
     store: Arc<Store>,
     shutdown: &Shutdown,
 ) -> anyhow::Result<()> {
-    meta.attach_without_writing(Mirror::new(store)).await?;
+    meta.attach(Mirror::new(store)).await?;
     match meta.copy_all().await {
         // The disk may be full. Rows can be read, and definitions wait until the copy has succeeded.
         Err(MirrorError::Storage(error)) => warn_of_failed_copy(&error.into()),

@@ -204,20 +204,12 @@ impl MirroredStore {
         }))
     }
 
-    /// Mirrors every change from now on, and those that were made through this store before.
+    /// Mirrors every change from now on. Attaching writes nothing, so it works on a full disk: changes
+    /// that were made through this store before go out with the next write, such as [`Self::copy_all`].
     ///
     /// # Errors
     /// [`AttachError::Outdated`] if the metadata store went back in time.
     pub async fn attach(&self, mirror: Mirror) -> Result<(), AttachError> {
-        self.attach_without_writing(mirror).await?;
-        Ok(self.0.settle().await?)
-    }
-
-    /// Like [`Self::attach`], but leaves the earlier changes to the next write, such as [`Self::copy_all`].
-    ///
-    /// # Errors
-    /// As [`Self::attach`].
-    pub async fn attach_without_writing(&self, mirror: Mirror) -> Result<(), AttachError> {
         let (Position { timeline, .. }, _) = mirror.compare(&*self.0.inner).await?;
         let Timeline { server, .. } = Timeline::of(&*self.0.inner)
             .await
