@@ -21,7 +21,7 @@ import judged
 import numpy as np
 from huggingface_hub import hf_hub_download
 from safetensors.numpy import load_file
-from tokenizers import Tokenizer
+from tokenizers import Tokenizer, Truncation
 
 MODEL = "intfloat/e5-small-v2"
 TOKENS_MAX = 48
@@ -35,13 +35,11 @@ class Encoder:
     def __init__(self) -> None:
         self._weights = load_file(hf_hub_download(MODEL, "model.safetensors"))
         self._config = json.loads(Path(hf_hub_download(MODEL, "config.json")).read_text())
-        self._tokenizer = Tokenizer.from_file(hf_hub_download(MODEL, "tokenizer.json"))
-        self._tokenizer.no_padding()
-        self._tokenizer.enable_truncation(TOKENS_MAX)
+        self._tokenizer = Tokenizer.from_file(hf_hub_download(MODEL, "tokenizer.json")).compile()
 
     def embed(self, texts: list[str]) -> np.ndarray:
         """A vector of length one for each text."""
-        tokens = [self._tokenizer.encode(text).ids for text in texts]
+        tokens = [self._tokenizer.encode(text, padding=None, truncation=Truncation(TOKENS_MAX)).ids for text in texts]
         lengths = np.array([len(ids) for ids in tokens])
         vectors = np.empty((len(texts), self._config["hidden_size"]), np.float32)
         # Texts of one length need no padding.

@@ -30,7 +30,7 @@ import onnxruntime
 from huggingface_hub import hf_hub_download
 from pymilvus import AnnSearchRequest, DataType, Function, FunctionType, MilvusClient, RRFRanker, WeightedRanker
 from pymilvus.client.abstract import BaseRanker
-from tokenizers import Tokenizer
+from tokenizers import Padding, Tokenizer, Truncation
 
 PROJECT = Path(__file__).resolve().parents[1]
 sys.path.append(str(PROJECT / "tests/e2e/support"))
@@ -70,9 +70,7 @@ class Embedder:
     """Turns texts into vectors of length 1, as sentence-transformers does with this model."""
 
     def __init__(self) -> None:
-        self.tokenizer = Tokenizer.from_file(hf_hub_download(MODEL, "tokenizer.json"))
-        self.tokenizer.enable_truncation(TOKENS)
-        self.tokenizer.enable_padding()
+        self.tokenizer = Tokenizer.from_file(hf_hub_download(MODEL, "tokenizer.json")).compile()
         self.model = onnxruntime.InferenceSession(
             hf_hub_download(MODEL, "onnx/model.onnx"), providers=["CPUExecutionProvider"]
         )
@@ -84,7 +82,9 @@ class Embedder:
         vectors = np.empty((len(texts), DIMENSIONS), np.float32)
         for start in range(0, len(order), batch):
             part = order[start : start + batch]
-            encoded = self.tokenizer.encode_batch([texts[i] for i in part])
+            encoded = self.tokenizer.encode_batch(
+                [texts[i] for i in part], padding=Padding(), truncation=Truncation(TOKENS)
+            )
             ids = np.array([text.ids for text in encoded])
             mask = np.array([text.attention_mask for text in encoded])
             inputs = {"input_ids": ids, "attention_mask": mask, "token_type_ids": np.zeros_like(ids)}

@@ -17,7 +17,7 @@ import numpy as np
 import numpy.typing as npt
 import onnxruntime
 from pymilvus import DataType, Function, FunctionType, MilvusClient
-from tokenizers import Tokenizer
+from tokenizers import Padding, Tokenizer, Truncation
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests/e2e/support"))
 
@@ -60,13 +60,11 @@ def by_onnxruntime(model: Path, texts: list[str], batch: int) -> tuple[Vectors, 
     options = onnxruntime.SessionOptions()
     options.intra_op_num_threads = 1
     session = onnxruntime.InferenceSession(model / "onnx/model.onnx", options)
-    tokenizer = Tokenizer.from_file(str(model / "tokenizer.json"))
-    tokenizer.enable_truncation(256)
-    tokenizer.enable_padding()
+    tokenizer = Tokenizer.from_file(str(model / "tokenizer.json")).compile()
     began = time.process_time()
     sums = []
     for start in range(0, len(texts), batch):
-        encoded = tokenizer.encode_batch(texts[start : start + batch])
+        encoded = tokenizer.encode_batch(texts[start : start + batch], padding=Padding(), truncation=Truncation(256))
         mask = np.array([it.attention_mask for it in encoded])
         inputs = {"input_ids": np.array([it.ids for it in encoded]), "attention_mask": mask, "token_type_ids": 0 * mask}
         sums.append((session.run(None, inputs)[0] * mask[:, :, None]).sum(axis=1))
