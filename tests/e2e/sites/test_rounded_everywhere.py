@@ -10,10 +10,11 @@ import pyarrow.parquet as pq
 import pytest
 from backups import Operator, moment
 from change_stream import Copy
+from files import files_with
 from importing import Importer, importer
 from pymilvus import MilvusClient
 from regions import TIMEOUT, once_loaded, run_regions
-from rounded import DIM, VECTORS, check_collection, check_rows, create, rows_of, schema_of, wide_schema
+from rounded import DIM, VECTORS, check_collection, check_rows, create, rounded, rows_of, schema_of, wide_schema
 from server import Server, wait_until
 
 pytestmark = [pytest.mark.process, pytest.mark.slow, pytest.mark.timeout(600)]
@@ -58,6 +59,35 @@ def test_sites_backups_streams_and_copies_agree(tmp_path: Path, request: pytest.
         primary.kill9()
         client = primary.start(TIMEOUT).client()
         once_loaded(lambda: check_collection(client, "c", range(30)))
+
+
+def test_a_cluster_takes_over_and_erases(tmp_path: Path, request: pytest.FixtureRequest) -> None:
+    env = {"HOLDFAST_REGION__SYNCHRONOUS": "wait"}
+    with run_regions(tmp_path, request.getfixturevalue("_servers"), env=env, clusters=("west",)) as sites:
+        client, cluster = sites.east.client(), sites.west.cluster
+        create(client, "c")
+        client.insert("c", rows_of(range(10)))
+        client.flush("c")
+        sites.add_standby()
+        sites.wait_until_paired()
+        client.insert("c", rows_of(range(10, 20)))
+        sites.east.kill9()
+
+        sites.west.region("failover", "--assume-dead")
+        client = sites.west.client()
+        client.insert("c", rows_of(range(20, 30)))
+        once_loaded(lambda: check_collection(client, "c", range(30)))
+
+        client.flush("c")
+        objects, stored = cluster.folder / "objects", VECTORS[15].astype(np.float16).tobytes()
+        assert files_with(objects, stored)
+        client.delete("c", ids=[15])
+        sites.west.operate("store", "erase", "c")
+        assert not files_with(objects, stored)
+        # The archive of the log may have had the vector in the 32 bits of the request.
+        assert not files_with(objects, rounded(VECTORS[15]).tobytes())
+        assert not files_with(objects, VECTORS[15].tobytes())
+        check_collection(client, "c", set(range(30)) - {15})
 
 
 def test_a_copy_of_a_namespace_does_not_round(start_server) -> None:
