@@ -70,7 +70,8 @@ pub(crate) async fn run(server: &RemoteFlags, flags: ChangesFlags) -> anyhow::Re
         database: database.unwrap_or(DEFAULT_DATABASE).to_owned(),
         collection: collection.to_owned(),
         from: cursor.or(flags.since.map(since)),
-        wait_ms: if flags.follow { WAIT_MS } else { 0 },
+        // The first call does not wait, because a broken connection is retried only after an answer.
+        wait_ms: 0,
         bytes_max: flags.batch_bytes,
         namespace: flags.namespace,
     };
@@ -120,6 +121,7 @@ pub(crate) async fn run(server: &RemoteFlags, flags: ChangesFlags) -> anyhow::Re
             return Ok(());
         }
         request.from = Some(From::Cursor(batch.cursor));
+        request.wait_ms = if flags.follow { WAIT_MS } else { 0 };
         answered = Some(Instant::now());
     }
 }

@@ -230,6 +230,24 @@ def test_a_closed_pipe_names_the_cursor_that_repeats_the_run(source, name, tmp_p
     assert [it["key"] for it in changes if it["op"] == "insert"] == [1, 2]
 
 
+def test_a_follower_that_has_had_no_change_outlasts_a_crash(start_server, tmp_path):
+    server, file = start_server(), tmp_path / "cursor"
+    with closing(MilvusClient(server.uri)) as client:
+        create_small(client, "idle")
+    words = ("changes", "idle", "--cursor-file", str(file), "--server", server.grpc_address)
+    assert run_holdfast(*words).returncode == 0
+    saved = file.stat().st_ino
+    with subprocess.Popen([find_binary(), *words, "--follow"], stdout=subprocess.PIPE, text=True) as follower:
+        try:
+            wait_until("the follower has saved its cursor", lambda: file.stat().st_ino != saved)
+            server.kill9()
+            with closing(MilvusClient(server.start().uri)) as client:
+                client.insert("idle", small([1]))
+            assert json.loads(follower.stdout.readline())["key"] == 1
+        finally:
+            follower.kill()
+
+
 def test_rows_that_the_stream_does_not_show_are_named(source, name, new_name):
     def notes(collection):
         flags = ("--since", before, "--server", source.server.grpc_address, *source.login())

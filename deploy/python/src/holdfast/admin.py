@@ -187,9 +187,11 @@ class Admin:
         It ends at the present, or with ``follow`` when the collection is dropped. A batch may have only a new cursor.
         With ``namespace``, the inserts and deletes of all others are left out.
         """
-        request = {**self._named(collection, namespace), "wait_ms": FOLLOW_WAIT_MS if follow else 0}
+        request: dict[str, Any] = self._named(collection, namespace)
         start: dict[str, Any] = {"cursor": cursor} if cursor else {"since_ms": since and wire.unix_ms(since)}
+        # The first call does not wait for changes, because only the later ones outlast a restart of the server.
         answer = self._connection.call("changes", request | start)
+        request["wait_ms"] = FOLLOW_WAIT_MS if follow else 0
         while True:
             batch = wire.change_batch(answer)
             is_dropped = any(change.kind == "drop" for change in batch.changes)
