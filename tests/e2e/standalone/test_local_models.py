@@ -49,6 +49,16 @@ def test_a_backup_and_the_store_have_the_model(start_server, hub, write, name, t
     assert hub.asked == []
 
 
+def test_the_size_and_progress_of_a_backup_count_the_model(start_server, hub, write, tmp_path):
+    shell = Shell(start_server(env=hub.env))
+    shell("import", write("id,text\n1,cat\n2,car\n"), "--embed", "text")
+    [model] = (it for it in (shell.server.data_dir / "objects/models").iterdir() if it.is_file())
+    made = shell("backup", "create", tmp_path / "backups/all")
+    [backup] = made["backups"]
+    assert backup["bytes"] == backup["collections"][0]["bytes"] + model.stat().st_size
+    assert made["bytes"] == made["bytes_copied"]
+
+
 def test_a_client_gets_only_allowed_models_and_learns_what_is_wrong(start_server, hub):
     with closing(MilvusClient(start_server(env=hub.env).uri)) as client:
 

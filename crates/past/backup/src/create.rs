@@ -20,6 +20,7 @@ use crate::{
     contents::Contents,
     layout::{begun, check_name, document, folder_of_attempt},
     location::REQUESTS,
+    models::expect_models,
     renewal::{ObjectWriter, is_retained},
 };
 
@@ -191,6 +192,7 @@ impl Location {
             self.reusable_contents(&needed).await?
         };
         let writer = &ObjectWriter::new(self, state.ts);
+        expect_models(&models, progress);
         self.copy_objects(objects, store, &present, writer, progress)
             .await?;
         self.copy_models(&mut models, (store, &present), writer, progress)

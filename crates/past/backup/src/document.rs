@@ -151,12 +151,15 @@ impl Backup {
                 bytes: collection.bytes,
             }
         });
+        let models = self.models.iter().filter(|model| model.size > 0);
+        let model_bytes: u64 = models.clone().map(|model| model.size).sum();
         BackupSummary {
             name: self.name.clone(),
             timestamp: self.ts.0,
             release: self.release.clone(),
-            bytes: self.collections.iter().map(|c| c.bytes).sum(),
-            objects: self.collections.iter().map(|c| c.objects).sum(),
+            bytes: self.collections.iter().map(|c| c.bytes).sum::<u64>() + model_bytes,
+            objects: self.collections.iter().map(|c| c.objects).sum::<u64>()
+                + models.count() as u64,
             databases: self.databases.iter().map(|d| d.name.clone()).collect(),
             collections: collections.collect(),
             logins: logins_to_wire(self.logins),

@@ -18,6 +18,13 @@ impl Backup {
     }
 }
 
+/// Adds the copying of these models to a task's work. Those of size 0 are missing, and can't be copied.
+pub(crate) fn expect_models(models: &[Content], progress: &Progress) {
+    for model in models.iter().filter(|it| it.size > 0) {
+        progress.expect(1, model.size);
+    }
+}
+
 impl Location {
     /// The models that a backup of `state` needs at this location. One that `store` lacks has the size 0.
     pub(crate) async fn needed_models(
@@ -43,11 +50,12 @@ impl Location {
         writer: &ObjectWriter<'_>,
         progress: &Progress,
     ) -> Result<(), Failure> {
-        for model in models
-            .iter_mut()
-            .filter(|it| it.size > 0 && !present.has(**it))
-        {
+        for model in models.iter_mut().filter(|it| it.size > 0) {
             let content = *model;
+            if present.has(content) {
+                progress.done(content.size);
+                continue;
+            }
             let put = |path| async move {
                 store
                     .copy_model_to(content, self.place(&path), progress)
@@ -60,6 +68,7 @@ impl Location {
                 }
                 copied => copied?,
             }
+            progress.done(0);
         }
         Ok(())
     }
@@ -73,8 +82,10 @@ impl Location {
         progress: &Progress,
     ) -> Result<(), Failure> {
         let models: Vec<Content> = backup.models_of(meta).filter(|it| it.size > 0).collect();
+        expect_models(&models, progress);
         for model in models {
             if store.find_model(model.blake3).await? == Some(model) {
+                progress.done(model.size);
                 continue;
             }
             let path = self.object(model.blake3);
@@ -87,6 +98,7 @@ impl Location {
                 }
                 copied => copied?,
             }
+            progress.done(0);
         }
         Ok(())
     }
