@@ -35,6 +35,9 @@ def test_collections_databases_and_aliases(shell, write, name):
     assert "removes: library" in shell.refused("drop", f"{name}.books", "--dry-run")
     assert 'did you mean "library"' in shell.refused("aliases", "drop", f"{name}.libary")
     shell("aliases", "drop", f"{name}.library")
+    assert "name the same database" in shell.refused("aliases", "create", "default.shelf", f"{name}.books")
+    shell("aliases", "create", f"{name}.shelf", f"{name}.books")
+    shell("aliases", "drop", f"{name}.shelf")
     shell("collections", "drop", f"{name}.books")
     shell("databases", "drop", name)
     assert name not in [it["name"] for it in shell("databases")]

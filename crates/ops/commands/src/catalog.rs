@@ -79,6 +79,7 @@ pub enum AliasesCommand {
     /// Give a collection a further name.
     Create {
         /// The new name, in the database of the collection.
+        #[arg(value_name = "[DATABASE.]ALIAS")]
         alias: String,
         /// The collection.
         #[arg(value_name = "[DATABASE.]COLLECTION")]
@@ -243,9 +244,15 @@ pub async fn aliases(
         }
         AliasesCommand::Create { alias, collection } => {
             let (database, name) = split_collection(&collection);
-            let server = &server.in_database(database.unwrap_or(DEFAULT_DATABASE));
+            let database = database.unwrap_or(DEFAULT_DATABASE);
+            let (named_database, new_name) = split_collection(&alias);
+            anyhow::ensure!(
+                named_database.is_none_or(|it| it == database),
+                "an alias is in the database of its collection, and {name} is in {database}: name the same database for both"
+            );
+            let server = &server.in_database(database);
             let at = Collection { server, name };
-            let create = server.call(request!(CreateAliasRequest, at, alias: alias.clone()));
+            let create = server.call(request!(CreateAliasRequest, at, alias: new_name.to_owned()));
             names::needing(remote, &collection, create).await?;
             Answer::done("created", "alias", &alias)
         }
