@@ -245,8 +245,8 @@ def test_an_unknown_environment_key_is_refused():
     assert re.search("no_such_key", refused.stderr + refused.stdout, re.IGNORECASE)
 
 
-def test_the_variable_that_selects_the_server_for_backups_is_no_unknown_key():
-    checked = run_holdfast("config", "check", env={"HOLDFAST_SERVER": "127.0.0.1:19530"})
+def test_the_variables_of_commands_and_of_the_python_package_are_no_unknown_keys():
+    checked = run_holdfast("config", "check", env={"HOLDFAST_SERVER": "127.0.0.1:19530", "HOLDFAST_BIN": "holdfast"})
     assert checked.returncode == 0, checked.stderr
 
 

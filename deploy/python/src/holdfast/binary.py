@@ -16,5 +16,5 @@ def path_of_binary() -> Path:
 
 
 def environment() -> dict[str, str]:
-    """Return the environment for the binary, which would take ``HOLDFAST_BIN`` for a setting."""
+    """Return the environment for the binary. Releases before 0.7.0 would take ``HOLDFAST_BIN`` for a setting."""
     return {name: value for name, value in os.environ.items() if name != VARIABLE}

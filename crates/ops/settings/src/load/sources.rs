@@ -17,9 +17,9 @@ use super::renamed;
 
 /// Prefix of environment variables.
 pub(super) const ENVIRONMENT: &str = "HOLDFAST_";
-/// The `HOLDFAST_` variables that are not settings: they tell commands which server to ask, and how
-/// to log in.
-const NO_SETTINGS: [&str; 3] = ["server", "token_file", "ca_file"];
+/// The `HOLDFAST_` variables that are not settings: they tell commands which server to ask and how
+/// to log in, and the Python package which binary to run.
+const NO_SETTINGS: [&str; 4] = ["server", "token_file", "ca_file", "bin"];
 
 /// TOML files. Figment's own provider would add the crate `toml_edit`.
 pub(super) struct Toml;
