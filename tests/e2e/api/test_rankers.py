@@ -19,6 +19,7 @@ from pymilvus import (
     MilvusClient,
     RRFRanker,
 )
+from pymilvus.client.prepare import Prepare
 from pymilvus.function_chain import FunctionChain, FunctionChainStage, col, fn
 
 ROWS = 300
@@ -169,7 +170,15 @@ def test_a_chain_of_the_first_stage_changes_the_scores_that_order_the_hits(clien
         hits([first, first])
 
 
-def test_hybrid_searches_take_boosts_and_a_decay(client, filled):
+def test_one_search_of_a_hybrid_search_takes_a_boost(client, filled):
+    # The hybrid search of pymilvus has no argument for it.
+    boost = ranker(reranker="boost", filter="kind == 'rare'", weight=2)
+    boosted = Prepare.search_requests_with_expr(filled, "v", {}, 2, data=[[1.0, 0.0]], ranker=boost)
+    request = Prepare.hybrid_search_request_with_ranker(filled, [boosted], RRFRanker(), 2)
+    assert client._get_connection()._stub.HybridSearch(request).results.ids.int_id.data == [49, 99]
+
+
+def test_a_hybrid_search_takes_a_decay(client, filled):
     requests = [
         AnnSearchRequest([[1.0, 0.0]], "v", {"metric_type": "COSINE"}, 20),
         AnnSearchRequest([[5.0, 0.0]], "far", {"metric_type": "L2"}, 20),
