@@ -185,7 +185,8 @@ class Drill:
         self.follow("Set it up")
         self.operator.run("sudo rm -f /usr/local/bin/holdfast; cp -a cluster first-copy")
         check = self.follow("Check it")[1]
-        advice = re.findall(r"-> (.*)", check[check.index("for tier backups") :])
+        # The advice ends with the address and the login, which the page has in variables.
+        advice = re.findall(r"-> (.*) --server ", check[check.index("for tier backups") :])
         assert [it.replace("LOCATION", "s3://backups/daily") for it in advice] == [commands("Check it")[2]], check
         self.start_clients()
 
