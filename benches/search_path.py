@@ -48,7 +48,7 @@ ALLOCATION = re.compile(r"^fn=\S*__rust_(?:alloc|alloc_zeroed|realloc)\n\S+ (\d+
 CACHES = ("--cache-sim=yes", "--I1=32768,8,64", "--D1=32768,8,64", "--LL=1048576,16,64")
 CALLGRIND = ("valgrind", "--tool=callgrind", "--instr-atstart=no", "--compress-strings=no")
 TASKS = (
-    "--toggle-collect=tonic::transport::server::serve_connection::{{closure}}",
+    "--toggle-collect=tonic::transport::server::serve_connection::<*>::{closure#0}",
     "--toggle-collect=<hyper::proto::h2::server::H2Stream<*> as core::future::future::Future>::poll",
 )
 COLUMNS = ("instructions", "allocations", "cache lines of code", "of data", "wake-ups")
