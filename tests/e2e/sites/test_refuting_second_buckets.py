@@ -145,13 +145,7 @@ def test_two_collections_swap_files_of_one_size_in_the_second_bucket(mirrored):
         flush(site.server, name)
     site.settle()
     had = contents(site.server)
-
-    def copied() -> list:
-        return [path for path in objects(site.second / "data") if path.name == "columns.arrow"]
-
-    # Until its file is copied, the second bucket has a segment's rows as records.
-    wait_until("both files are copied", lambda: len(copied()) == 2)
-    one, other = copied()
+    one, other = (path for path in objects(site.second / "data") if path.name == "columns.arrow")
     assert one.stat().st_size == other.stat().st_size
     swap(one, other)
     site.lose(had, altered=True)

@@ -85,10 +85,15 @@ impl Session<'_> {
             let state = &mut *self.state.lock().await;
             let mut puts = Puts::default();
             let mut revision = 0;
+            let version = state.version;
             for changes in batch {
                 let changes = changes?;
                 state.apply(&changes, observed, &mut puts);
                 revision = changes.revision;
+            }
+            // The files of a flush wait from now on, although the file copier looks only at intervals.
+            if state.version != version {
+                progress.behind(Task::Files);
             }
             if puts.definitions.is_empty() {
                 continue;

@@ -173,7 +173,11 @@ impl Files {
             }
             match copied {
                 Ok(()) => {
-                    progress.done(Task::Files);
+                    progress.works(Task::Files);
+                    let state = session.state.lock().await;
+                    // The files of a flush during this round wait for the next one.
+                    progress.waiting(Task::Files, (state.version != version).then_some(began));
+                    drop(state);
                     seen = Some(version);
                     pause = BACKOFF;
                     base_due = base.map_or(base_due, |_| began + BASE_PERIOD.min(period));

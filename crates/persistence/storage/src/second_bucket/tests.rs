@@ -33,7 +33,7 @@ use crate::{
     manifest::sample,
     mirror::bootstrap::Completeness,
     paths,
-    testing::{Fault, FaultyStore},
+    testing::{Call, Fault, FaultyStore, Rule},
 };
 
 const CHANNEL: ChannelId = ChannelId(0);
@@ -84,6 +84,19 @@ impl Server for FakeServer {
         from: Lsn,
     ) -> Result<Vec<ArchivedRecord>, Failure> {
         Ok(archive.read(from).try_next().await?.unwrap_or_default())
+    }
+}
+
+#[derive(Debug)]
+struct SlowPuts;
+
+#[async_trait]
+impl Rule for SlowPuts {
+    async fn fault_of(&self, call: Call) -> Option<Fault> {
+        if call == Call::Put {
+            sleep(Duration::from_millis(20)).await;
+        }
+        None
     }
 }
 
@@ -325,6 +338,27 @@ async fn it_catches_up_after_an_outage_and_a_change_of_coordinator_and_then_rest
     assert_eq!(world.parts.progress.status(), None);
     let names = world.bootstrap().await.into_keys();
     assert!(names.eq(["default.books", "default.later"]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn files_have_a_lag_until_they_have_arrived() {
+    let mut world = World::new("ours", bucket()).await;
+    let books = world.create("books").await;
+    world.restart().await;
+    world.server.second.set_rule(Arc::new(SlowPuts));
+    // The pauses put the flushes between the file copier's rounds, and into them.
+    for pause_ms in (0..600).step_by(25) {
+        world.write(false).await;
+        world.flush(books).await;
+        sleep(Duration::from_millis(pause_ms)).await;
+        world.write(false).await;
+        let file = world.flush(books).await;
+        sleep(Duration::from_millis(1)).await;
+        while !world.status().files_lag.is_zero() {
+            sleep(Duration::from_millis(1)).await;
+        }
+        assert!(world.has(&file).await, "after a pause of {pause_ms} ms");
+    }
 }
 
 #[tokio::test(start_paused = true)]
