@@ -109,8 +109,7 @@ impl Backups {
         live: &Live,
         is_fresh: bool,
     ) -> CopiesReport {
-        let is_open = second.is_open();
-        let needs_operator = if is_open {
+        let needs_operator = if second.is_open() {
             Some(false)
         } else {
             self.second_bucket_awaits_renewal(second.location())
@@ -130,7 +129,6 @@ impl Backups {
             return CopiesReport::default();
         };
         report.second_bucket_awaits_renewal = needs_operator;
-        report.is_second_bucket_lag_unknown = !is_open;
         match inspected.map(|it| (it.found, it.began)) {
             Some((Ok(StalledPlan(plan)), listed)) => {
                 report.second_bucket_plan = Some(live.compare(&plan, listed));
@@ -171,6 +169,7 @@ fn report_of_copier(second: &Progress) -> Option<CopiesReport> {
     let status = second.status()?;
     Some(CopiesReport {
         second_bucket_lag_ms: Some(u64::try_from(status.lag.as_millis()).unwrap_or(u64::MAX)),
+        is_second_bucket_lag_unknown: status.is_lag_unknown,
         second_bucket_problems: status.problems,
         second_bucket_volatile_place: second.volatile_place().map(str::to_owned),
         ..CopiesReport::default()

@@ -55,6 +55,9 @@ impl fmt::Display for Task {
 #[derive(Debug, Default)]
 struct Backlog {
     since: Option<Instant>,
+    /// Whether the oldest work was found when the bucket was opened. It may then be much older than
+    /// `since`, as after a restart.
+    is_inherited: bool,
     problem: Option<String>,
 }
 
@@ -64,6 +67,9 @@ pub struct Status {
     /// The age of the oldest acknowledged change that a bootstrap from the second bucket would
     /// miss.
     pub lag: Duration,
+    /// Whether the bucket may be further behind than `lag`, because it is not open, or still lacks
+    /// something that it lacked when it was opened.
+    pub is_lag_unknown: bool,
     /// How long flushed files have been waiting to be copied. Their rows are in the second bucket's
     /// archive.
     pub files_lag: Duration,
@@ -113,6 +119,7 @@ impl Progress {
             let waited = backlog.since.map_or(Duration::ZERO, |at| at.elapsed());
             if *task != Task::Files {
                 status.lag = status.lag.max(waited);
+                status.is_lag_unknown |= *task == Task::Opening || backlog.is_inherited;
             }
             // The task that copies files learns of a flush from the one that copies definitions, so
             // files also wait while that one is behind.
@@ -265,7 +272,10 @@ impl Progress {
 
     /// Sets since when a task's oldest work has been waiting. `None` means that it has no work.
     pub(super) fn waiting(&self, task: Task, since: Option<Instant>) {
-        self.update(task, |backlog| backlog.since = since);
+        self.update(task, |backlog| {
+            backlog.is_inherited &= backlog.since == since;
+            backlog.since = since;
+        });
     }
 
     /// Marks a task as behind, and records what it is waiting for.
@@ -305,6 +315,7 @@ impl Progress {
                 if let Task::Records(_) = task {
                     backlog.since = backlog.since.into_iter().chain(since).min();
                 }
+                backlog.is_inherited = backlog.since.is_some();
             }
         }
         tracing::info!("the second bucket follows this server");

@@ -341,6 +341,35 @@ async fn it_catches_up_after_an_outage_and_a_change_of_coordinator_and_then_rest
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_lag_is_unknown_until_the_records_from_before_a_restart_have_arrived() {
+    let mut world = World::new("ours", bucket()).await;
+    world.create("books").await;
+    world.restart().await;
+    // A record is copied only once the first store has it.
+    world.write(true).await;
+    sleep(A_WHILE).await;
+    let status = world.status();
+    assert!(
+        status.lag >= A_WHILE && !status.is_lag_unknown,
+        "{status:?}"
+    );
+
+    world.restart().await;
+    assert!(world.status().is_lag_unknown);
+
+    world.server.last.fetch_sub(1, Ordering::SeqCst);
+    world.write(false).await;
+    world.write(true).await;
+    sleep(A_WHILE).await;
+    assert_eq!(world.records(1).await, [1]);
+    let status = world.status();
+    assert!(
+        status.lag >= A_WHILE && !status.is_lag_unknown,
+        "{status:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn files_have_a_lag_until_they_have_arrived() {
     let mut world = World::new("ours", bucket()).await;
     let books = world.create("books").await;
