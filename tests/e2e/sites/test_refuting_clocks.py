@@ -5,7 +5,7 @@ from functools import partial
 
 import pytest
 from fake_clock import DAY, FakeClock, set_clocks
-from refuting_copies import Mirrored, lose_primary, operate, run_sites, slow_down, wait_until_whole, write
+from refuting_copies import Mirrored, contents, lose_primary, operate, run_sites, slow_down, wait_until_whole, write
 from regions import TIMEOUT
 from rest_rows import create
 from server import wait_until
@@ -76,6 +76,19 @@ def test_both_sites_boot_while_the_standby_site_is_slow(sites, seconds):
         lose_primary(east, west, cause="is silent")
 
 
+def test_a_restore_is_confirmed_by_the_standby_site_while_timestamps_are_ahead(sites, tmp_path):
+    with sites(HOLDFAST_REGION__SYNCHRONOUS="wait") as (east, west):
+        clock = FakeClock(east)
+        for seconds in (DAY, 0):
+            reboot(clock, seconds)
+            wait_until_whole(east)
+            write(east, [3], f"at {seconds}")
+        backup = str(tmp_path / "backups" / "ahead")
+        operate(east, "backup", "create", backup)
+        operate(east, "restore", "collection", "books", "--from", backup, "--as", "restored")
+        assert contents(west) == contents(east)
+
+
 @pytest.fixture
 def seldom(tmp_path, start_server):
     """A server whose second bucket gets no further writes, and its clock."""
@@ -102,3 +115,13 @@ def test_the_archive_and_so_the_second_bucket_are_behind(seldom, errors, later):
     set_clocks([clock], later)
     check_seconds(site.server, written)
     site.lose(cause="second bucket is .* behind")
+
+
+def test_a_restart_does_not_shorten_the_loss_of_the_second_bucket(seldom):
+    site, clock = seldom
+    write(site.server, range(2, 8), "second")
+    written = time.monotonic()
+    check_seconds(site.server, written)
+    reboot(clock, 0)
+    wait_until("the verdict names a copy", lambda: verdict(partial(operate, site.server))["recovery"], TIMEOUT)
+    check_seconds(site.server, written)

@@ -11,9 +11,12 @@ use bytes::Bytes;
 use futures::{StreamExt, stream::FuturesUnordered};
 use holdfast_meta::keys;
 use holdfast_storage::{Manifest, Manifests, ObjectInfo};
-use holdfast_types::{Code, CollectionId, Failure, ShardId};
+use holdfast_types::{ChannelId, Code, CollectionId, Failure, ShardId};
 use parking_lot::Mutex;
-use tokio::{sync::Notify, time::sleep};
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep},
+};
 
 use super::{Follower, progress::Progress};
 use crate::{Region, copy::Fetched};
@@ -24,6 +27,9 @@ const SHARDS: usize = 16;
 const PAUSE: Duration = Duration::from_secs(1);
 /// Interval between clean-ups of the announced manifests.
 const TIDY_EVERY: Duration = Duration::from_secs(5);
+/// The third progress report after a pointer is certain to be newer than that pointer. When the primary
+/// sent the pointer, one report may have been ready, and the next one begun.
+const REPORTS_UNTIL_FRESH: usize = 3;
 
 /// The newest pointer of a shard at the primary.
 #[derive(Clone)]
@@ -185,13 +191,7 @@ impl Follower {
         self.copier
             .copy_objects(&fetched.manifest, &self.pending.missing)
             .await?;
-        let mut progress = self.progress.subscribe();
-        // This can't fail: `self` holds the sender.
-        drop(
-            progress
-                .wait_for(|it| self.has_records(&fetched.manifest, it))
-                .await,
-        );
+        self.wait_for_records(&fetched.manifest).await;
         // Use a separate task, so that the manifest gets its pointer or is discarded even if this
         // site stops following meanwhile.
         let follower = Arc::clone(self);
@@ -202,17 +202,29 @@ impl Follower {
             .map_err(|stopped| Failure::internal(stopped.to_string()))?
     }
 
-    /// Whether the log here has all that a manifest covers. Otherwise a failover would use its
+    /// Waits until the log here has all that a manifest covers. Otherwise a failover would use its
     /// positions again.
-    fn has_records(&self, manifest: &Manifest, progress: &Progress) -> bool {
-        let shard = manifest.shard;
-        let snapshot = self.region.catalog.snapshot();
-        let meta = snapshot.collection_in_any_state(shard.collection);
-        match meta.and_then(|meta| meta.shards.get(shard.index as usize)) {
-            Some(channel) => progress.end(*channel) >= manifest.last_lsn(),
-            // A restore stores the definition last.
-            None => progress.closed() > manifest.created.max(manifest.covers_ts),
+    ///
+    /// A restore stores the definition last, so the manifest's channel may be unknown. The logs must
+    /// then reach the ends that the primary read after it had stored the pointer. The manifest's
+    /// timestamps don't tell when that is: after a wrong clock, idle channels stay behind them.
+    async fn wait_for_records(&self, manifest: &Manifest) {
+        let mut progress = self.progress.subscribe();
+        for _ in 0..REPORTS_UNTIL_FRESH {
+            let began = Instant::now();
+            let has_records = |it: &Progress| match self.channel_of(manifest.shard) {
+                Some(channel) => it.end(channel) >= manifest.last_lsn(),
+                None => it.closed_at() > Some(began),
+            };
+            // This can't fail: `self` holds the sender.
+            drop(progress.wait_for(has_records).await);
         }
+    }
+
+    fn channel_of(&self, shard: ShardId) -> Option<ChannelId> {
+        let snapshot = self.region.catalog.snapshot();
+        let meta = snapshot.collection_in_any_state(shard.collection)?;
+        meta.shards.get(shard.index as usize).copied()
     }
 
     async fn point_to(

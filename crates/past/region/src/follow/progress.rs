@@ -105,14 +105,14 @@ impl Progress {
     }
 
     /// Returns the timestamp up to which all writes are in the local logs.
-    pub(super) fn closed(&self) -> Timestamp {
+    fn closed(&self) -> Timestamp {
         let closed = self.reported_logs().map(|log| log.closed);
         closed.min().unwrap_or_default()
     }
 
     /// Returns when the primary last reported the closed timestamp. `None` until every channel has
     /// one.
-    fn closed_at(&self) -> Option<Instant> {
+    pub(super) fn closed_at(&self) -> Option<Instant> {
         self.reported_logs().map(|log| log.closed_at).min()?
     }
 
