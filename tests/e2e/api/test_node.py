@@ -2,6 +2,7 @@
 protobuf may leave out, and its HTTP client.
 """
 
+import re
 import subprocess
 
 import pytest
@@ -14,6 +15,8 @@ FOLDER = PROJECT / "tests" / "node"
 def test_an_application_on_node_works(server, name, application):
     if not (FOLDER / "node_modules").is_dir():
         pytest.fail(f"the SDK is not installed: run scripts/test, or `npm ci` in {FOLDER}")
-    command = ["node", application, server.uri, name]
+    # The SDK sends the host as the server name of TLS, where Node refuses an IP address.
+    uri = re.sub(r"^(https://.*)127\.0\.0\.1:", r"\1localhost:", server.uri)
+    command = ["node", application, uri, name]
     done = subprocess.run(command, cwd=FOLDER, capture_output=True, text=True, timeout=100, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
