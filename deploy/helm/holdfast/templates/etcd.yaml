@@ -128,6 +128,14 @@ spec:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}
             - {name: health, containerPort: 2381}
+          {{- if .Values.etcd.replaceLostMembers }}
+          # Two new members of etcd 3.5 that start together can wait for each other's version forever,
+          # and the restart of either frees both. The port opens after that step, and needs no quorum.
+          startupProbe:
+            tcpSocket: {port: health}
+            periodSeconds: 5
+            failureThreshold: 24
+          {{- end }}
           # No liveness probe: /health fails without a quorum, which a restart does not bring back.
           readinessProbe:
             httpGet: {path: /health, port: health}
