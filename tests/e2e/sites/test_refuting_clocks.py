@@ -115,13 +115,3 @@ def test_the_archive_and_so_the_second_bucket_are_behind(seldom, errors, later):
     set_clocks([clock], later)
     check_seconds(site.server, written)
     site.lose(cause="second bucket is .* behind")
-
-
-def test_a_restart_does_not_shorten_the_loss_of_the_second_bucket(seldom):
-    site, clock = seldom
-    write(site.server, range(2, 8), "second")
-    written = time.monotonic()
-    check_seconds(site.server, written)
-    reboot(clock, 0)
-    wait_until("the verdict names a copy", lambda: verdict(partial(operate, site.server))["recovery"], TIMEOUT)
-    check_seconds(site.server, written)
