@@ -13,6 +13,7 @@ import yaml
 from cluster import Etcd
 from companion import Companion
 from network import Addresses, shell
+from requests.adapters import HTTPAdapter, Retry
 from server import free_port, wait_until
 
 #: With the 30 s for which CoreDNS usually keeps an answer. The names in the hosts file come first.
@@ -55,6 +56,9 @@ class ControlPlane:
         self.programs: list[Companion] = []
         self.session = requests.Session()
         self.session.trust_env = False
+        # While the API server fills the cache of a kind of object, it answers 429 with Retry-After.
+        retries = Retry(total=30, connect=0, read=0, other=0, allowed_methods=None, status_forcelist=[429])
+        self.session.mount("https://", HTTPAdapter(max_retries=retries))
         self.session.headers["Authorization"] = f"Bearer {self.token}"
 
     def start(self) -> ControlPlane:

@@ -6,6 +6,7 @@ import contextlib
 import json
 import os
 import signal
+import socket
 import subprocess
 import threading
 from base64 import b64decode
@@ -111,7 +112,7 @@ class Release:
         self.notes = done.stdout
 
     def wait(self) -> None:
-        """Waits until all pods are up to date and ready, and all Jobs have succeeded."""
+        """Waits until all pods are up to date and ready, all Jobs have succeeded, and clients can connect."""
 
         def is_settled():
             for it in self.api.items(f"/apis/apps/v1/namespaces/{self.namespace}/statefulsets"):
@@ -126,6 +127,14 @@ class Release:
             return all(job["status"].get("succeeded") for job in jobs)
 
         wait_until(f"the release in {self.namespace} has settled", is_settled, 600, 2)
+        wait_until(f"the Service in {self.namespace} leads to a pod", self._is_reached, 60, 0.5)
+
+    def _is_reached(self) -> bool:
+        """Whether the Service takes a connection. kube-proxy learns a moment later that a pod is ready."""
+        address = (f"holdfast.{self.namespace}.svc.cluster.local", 19530)
+        with contextlib.suppress(OSError), socket.create_connection(address, timeout=5):
+            return True
+        return False
 
     def _pods(self, selector: str) -> list[Pod]:
         return [Pod(self.machines, it) for it in self.api.items(f"{self.core}/pods?labelSelector={selector}")]
