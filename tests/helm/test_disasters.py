@@ -3,10 +3,10 @@
 import json
 import signal
 import time
-from contextlib import closing, suppress
+from contextlib import closing
 
 import pytest
-from pymilvus import MilvusClient, MilvusException
+from pymilvus import MilvusClient
 from release import ZONES, Release, count, create_books, serving
 from server import wait_until
 
@@ -17,13 +17,6 @@ def fill(release: Release, secret: str = "holdfast-auth") -> None:
     with closing(MilvusClient(**release.login(secret))) as client:
         create_books(client)
         client.insert("books", [{"id": 0, "vector": [0.0, 1.0]}])
-
-
-def is_reached(release: Release) -> bool:
-    """Whether a client gets an answer. kube-proxy learns a moment later that a pod is ready."""
-    with suppress(MilvusException), closing(MilvusClient(**release.login())) as client:
-        return client.has_collection("books")
-    return False
 
 
 def check_rows(release: Release, rows: int, secret: str = "holdfast-auth") -> None:
@@ -56,7 +49,6 @@ def test_a_server_survives_a_crash_and_with_a_backup_the_loss_of_its_volume(new_
     (pod,) = release.servers()
     pod.signal(signal.SIGKILL)
     wait_until("it has restarted", lambda: pod.exits and pod.is_ready, 120)
-    wait_until("the Service leads to it again", lambda: is_reached(release), 60, 1)
     check_rows(release, 101)
     release.run("backup", "create", "last", "--to=s3://my-backups/holdfast")
     release.lose_volumes("standalone")
