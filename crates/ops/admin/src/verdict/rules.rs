@@ -68,17 +68,12 @@ pub(super) fn judge(facts: &Facts<'_>) -> Verdict {
         ..
     } = assessment;
     concerns.sort_by_key(|it| std::cmp::Reverse(it.state));
-    let recovery = recoveries
-        .into_iter()
-        .min_by(|a, b| a.loss_seconds.total_cmp(&b.loss_seconds))
-        .or(last_resort);
+    let recovery = with_least_loss(recoveries).or(last_resort);
     let loss = match &recovery {
-        Some(it) if it.loss_seconds >= UNKNOWN_AGE.as_secs_f64() => {
-            match it.findings.loss_records {
-                Some(records) => format!("the last {}", counted(records, "log record")),
-                None => "an unknown amount".to_owned(),
-            }
-        }
+        Some(it) if is_age_unknown(it) => match it.findings.loss_records {
+            Some(records) => format!("the last {}", counted(records, "log record")),
+            None => "an unknown amount".to_owned(),
+        },
         Some(it) if it.loss_seconds > 0.0 => format!(
             "the last {} of writes",
             format_duration(Duration::from_secs_f64(it.loss_seconds.ceil()))
@@ -98,6 +93,22 @@ pub(super) fn judge(facts: &Facts<'_>) -> Verdict {
         recovery,
         concerns,
     }
+}
+
+/// Returns the recovery that would lose the least. Seconds are compared if every copy has them.
+/// Otherwise the lost records are, if they could be counted for every copy.
+fn with_least_loss(mut recoveries: Vec<Recovery>) -> Option<Recovery> {
+    recoveries.sort_by(|a, b| a.loss_seconds.total_cmp(&b.loss_seconds));
+    let are_records_counted = (recoveries.iter()).all(|it| it.findings.loss_records.is_some());
+    if recoveries.iter().any(is_age_unknown) && are_records_counted {
+        // The sort is stable, so seconds still decide between copies that lack the same.
+        recoveries.sort_by_key(|it| (it.findings.loss_records, it.findings.lacks.len()));
+    }
+    recoveries.into_iter().next()
+}
+
+fn is_age_unknown(recovery: &Recovery) -> bool {
+    recovery.loss_seconds >= UNKNOWN_AGE.as_secs_f64()
 }
 
 impl Assessment<'_> {

@@ -226,6 +226,37 @@ fn a_second_bucket_that_takes_no_writes_counts_for_what_its_plan_has() {
 }
 
 #[test]
+fn a_copy_of_unknown_age_is_compared_by_what_it_lacks() {
+    let plan = |lost_records, lacks: &[&str]| ComparedPlan {
+        lost_records,
+        lacks: lacks.iter().map(ToString::to_string).collect(),
+        ..ComparedPlan::default()
+    };
+    let named = |second_bucket, backup| {
+        let verdict = judged(|it| {
+            it.copies.second_bucket_lag_ms = Some(0);
+            it.copies.is_second_bucket_lag_unknown = true;
+            it.copies.second_bucket_plan = Some(second_bucket);
+            it.copies.backups[0].plan = Some(backup);
+        });
+        verdict.loss
+    };
+    let of_backup = "the last 1m 30s of writes";
+    assert_eq!(
+        named(plan(Some(2), &[]), plan(Some(900), &[])),
+        "the last 2 log records"
+    );
+    assert_eq!(
+        named(plan(Some(2), &[]), plan(Some(2), &["user ann"])),
+        "the last 2 log records"
+    );
+    assert_eq!(named(plan(Some(2), &[]), plan(Some(2), &[])), of_backup);
+    assert_eq!(named(plan(Some(2), &[]), plan(Some(1), &[])), of_backup);
+    assert_eq!(named(plan(None, &[]), plan(Some(900), &[])), of_backup);
+    assert_eq!(named(plan(Some(2), &[]), plan(None, &[])), of_backup);
+}
+
+#[test]
 fn a_copy_that_vanishes_with_its_container_is_never_safe() {
     let place = || Some("in memory".to_owned());
     check(
