@@ -171,10 +171,7 @@ impl Archiver {
         let listing = components.store.unless_down(PATIENCE, archive.resume());
         let listing = listing.await?;
         // Otherwise the timeline may be that of other metadata, or the end that of a later owner.
-        if !channel.claim.is_current().await? {
-            let problem = format!("channel {} was taken over by another node", channel.id);
-            return Err(Failure::new(Code::NotOwner, problem));
-        }
+        self.check_is_owner().await?;
         let last = listing.last();
         if last > self.backlog.last()
             || differ_at(&channel.node, channel.id, &archive, last).await?
@@ -194,6 +191,15 @@ impl Archiver {
             self.backlog.note_gap(listing.last_missing());
         }
         Ok(archive)
+    }
+
+    /// Fails with `NotOwner` if another node has claimed the channel.
+    async fn check_is_owner(&self) -> Result<(), Failure> {
+        if self.channel.claim.is_current().await? {
+            return Ok(());
+        }
+        let problem = format!("channel {} was taken over by another node", self.channel.id);
+        Err(Failure::new(Code::NotOwner, problem))
     }
 
     /// Reads the next archive file's records from the log. Trimmed records are skipped, so the

@@ -12,27 +12,17 @@ use crate::channel::{Applied, Channel};
 /// Time between two attempts to close a gap.
 const GAP_PERIOD: Duration = Duration::from_millis(500);
 
-/// What one pass leaves for the next.
-#[derive(Debug, Default)]
-pub(super) struct LastPass {
-    /// The stored checkpoint.
-    checkpoint: Lsn,
-    /// The archive's end and the position up to which it was unneeded, if the last pass left no
-    /// work for them.
-    finished: Option<(Lsn, Lsn)>,
-}
-
 impl Archiver {
     /// Cleans up at regular intervals, and closes gaps. Never returns.
     pub(super) async fn run_cleanup(&self) {
         let period = self.channel.node.options.archive_cleanup_interval;
-        let mut last = LastPass::default();
+        let mut checkpoint = Lsn(0);
         let mut due = Instant::now() + period;
         loop {
             tokio::select! {
                 biased;
                 () = sleep_until(due) => {
-                    if let Err(error) = self.clean_up(&mut last).await {
+                    if let Err(error) = self.clean_up(&mut checkpoint).await {
                         tracing::warn!(
                             channel = %self.channel.id, %error, again_in = ?period,
                             "the archive could not be cleaned up"
@@ -53,23 +43,24 @@ impl Archiver {
         }
     }
 
-    /// Runs one clean-up pass. It writes nothing if the channel has not changed.
-    pub(super) async fn clean_up(&self, last: &mut LastPass) -> Result<(), Failure> {
+    /// Runs one clean-up pass, which deletes no records after `checkpoint`. Then it sets that to the
+    /// stored checkpoint, for the next pass.
+    ///
+    /// The archive of an idle channel is listed too, because a put of an earlier owner may arrive late.
+    pub(super) async fn clean_up(&self, checkpoint: &mut Lsn) -> Result<(), Failure> {
         let Some(archive) = self.archive.get() else {
             return Ok(());
         };
+        // A replaced owner would combine the files of its successor, and so bring back deleted ones.
+        self.check_is_owner().await?;
         let channel = &self.channel;
         // Dropping a collection frees records too, and so does the end of the retry window.
         let position = channel.checkpoint_position();
         channel.checkpoint.advance(position).await?;
         self.mark().await?;
-        let unneeded = needed_after(channel, last.checkpoint).await?;
-        let state = (self.backlog.archived(), unneeded);
-        if last.finished != Some(state) {
-            let has_combined = archive.clean_up(unneeded).await?;
-            last.finished = (!has_combined).then_some(state);
-        }
-        last.checkpoint = channel.checkpoint.stored().await.lsn;
+        let unneeded = needed_after(channel, *checkpoint).await?;
+        archive.clean_up(unneeded).await?;
+        *checkpoint = channel.checkpoint.stored().await.lsn;
         Ok(())
     }
 

@@ -11,7 +11,6 @@ use holdfast_wal::{Record, Wal};
 use crate::{
     archiver::{
         append_records,
-        cleanup::LastPass,
         testing::{Owner, log, logged},
     },
     testing::{CHANNEL, collection},
@@ -95,9 +94,9 @@ async fn deleted_files_are_no_gap_while_the_manifests_of_the_mark_are_there() {
     write_archived(&owner, books).await;
     owner.flush(books).await;
     owner.archiver().catch_up().await.unwrap();
-    let mut pass = LastPass::default();
+    let mut checkpoint = Lsn(0);
     for _ in 0..2 {
-        owner.archiver().clean_up(&mut pass).await.unwrap();
+        owner.archiver().clean_up(&mut checkpoint).await.unwrap();
     }
     assert_eq!(owner.objects().len(), 1);
     let last = write_archived(&owner, books).await;

@@ -5,7 +5,6 @@ use holdfast_storage::history::History;
 use holdfast_types::{Lsn, Timestamp};
 
 use super::{
-    cleanup::LastPass,
     testing::{MANY, Owner, log, logged},
     *,
 };
@@ -19,10 +18,10 @@ use crate::{
 async fn records_are_archived_together_and_nothing_is_put_for_an_idle_channel() {
     let owner = Owner::start(true).await;
     let archiver = owner.archiver();
-    let mut last = LastPass::default();
+    let mut checkpoint = Lsn(0);
     let books = collection(&owner.node, "books").await;
     archiver.catch_up().await.unwrap();
-    archiver.clean_up(&mut last).await.unwrap();
+    archiver.clean_up(&mut checkpoint).await.unwrap();
     assert_eq!(owner.objects(), [""; 0]);
     for _ in 0..3 {
         owner.write(books, 2).await;
@@ -30,7 +29,7 @@ async fn records_are_archived_together_and_nothing_is_put_for_an_idle_channel() 
     assert!(archiver.backlog.lag() > Duration::ZERO);
     for _ in 0..2 {
         archiver.catch_up().await.unwrap();
-        archiver.clean_up(&mut last).await.unwrap();
+        archiver.clean_up(&mut checkpoint).await.unwrap();
         assert_eq!(owner.objects(), [format!("{:020}-{:020}", 1, 3)]);
     }
     assert_eq!(archiver.backlog.lag(), Duration::ZERO);
@@ -86,25 +85,64 @@ async fn the_files_of_an_owner_and_its_successor_may_overlap() {
 async fn files_are_deleted_one_pass_after_their_records_were_flushed() {
     let owner = Owner::start(true).await;
     let archiver = owner.archiver();
-    let mut last = LastPass::default();
+    let mut checkpoint = Lsn(0);
     let books = collection(&owner.node, "books").await;
     owner.write(books, MANY).await;
     owner.flush(books).await;
     archiver.catch_up().await.unwrap();
     owner.write(books, 1).await;
     archiver.catch_up().await.unwrap();
-    archiver.clean_up(&mut last).await.unwrap();
+    archiver.clean_up(&mut checkpoint).await.unwrap();
     assert_eq!(owner.archived(Lsn(1)).await.len(), 3);
-    archiver.clean_up(&mut last).await.unwrap();
+    archiver.clean_up(&mut checkpoint).await.unwrap();
     let left = [format!("{0:020}-{0:020}", 3), format!("flushed.{:020}", 2)];
     assert_eq!(owner.objects(), left);
+}
+
+#[tokio::test]
+async fn a_replaced_owner_leaves_the_files_of_its_successor_alone() {
+    let first = Owner::start(true).await;
+    let books = collection(&first.node, "books").await;
+    first.archiver().catch_up().await.unwrap();
+    let second = first.successor().await;
+    for _ in 0..2 {
+        second.write(books, 1).await;
+        second.archiver().catch_up().await.unwrap();
+    }
+    let before = second.objects();
+    let cleaned = first.archiver().clean_up(&mut Lsn(0)).await;
+    assert_eq!(second.objects(), before);
+    assert_eq!(cleaned.unwrap_err().code, Code::NotOwner);
+}
+
+#[tokio::test]
+async fn a_late_file_of_an_earlier_owner_is_deleted_although_the_channel_is_idle() {
+    let first = Owner::start(true).await;
+    let books = collection(&first.node, "books").await;
+    first.archiver().catch_up().await.unwrap();
+    first.write(books, 1).await;
+    let second = first.successor().await;
+    let archiver = second.archiver();
+    let mut checkpoint = Lsn(0);
+    second.flush(books).await;
+    archiver.catch_up().await.unwrap();
+    for _ in 0..2 {
+        archiver.clean_up(&mut checkpoint).await.unwrap();
+    }
+    let only_mark = [format!("flushed.{:020}", 2)];
+    assert_eq!(second.objects(), only_mark);
+
+    first.archiver().catch_up().await.unwrap();
+    assert_eq!(second.objects().len(), 2);
+    archiver.clean_up(&mut checkpoint).await.unwrap();
+    assert_eq!(second.objects(), only_mark);
 }
 
 #[tokio::test]
 async fn flushed_records_stay_from_the_oldest_base_on_and_all_go_with_the_last_one() {
     let owner = Owner::start(true).await;
     let archiver = owner.archiver();
-    let mut last = LastPass::default();
+    let mut checkpoint = Lsn(0);
     let history = History::new(Arc::clone(&owner.node.components.manifests));
     let books = collection(&owner.node, "books").await;
     for ts in [1, 2, 3] {
@@ -116,14 +154,14 @@ async fn flushed_records_stay_from_the_oldest_base_on_and_all_go_with_the_last_o
         owner.write(books, 1).await;
         owner.flush(books).await;
         archiver.catch_up().await.unwrap();
-        archiver.clean_up(&mut last).await.unwrap();
+        archiver.clean_up(&mut checkpoint).await.unwrap();
     }
     for (horizon, kept_from) in [(Some(1), Some(1)), (Some(2), Some(3)), (None, None)] {
         let listing = history.list().await.unwrap();
         let now = Timestamp(3);
         let pruned = history.prune(listing, horizon.map(Timestamp), now).await;
         pruned.unwrap();
-        archiver.clean_up(&mut last).await.unwrap();
+        archiver.clean_up(&mut checkpoint).await.unwrap();
         let kept = kept_from.map(|first| Lsn(first)..=Lsn(6));
         let runs = owner.archive().list().await.unwrap().runs();
         assert_eq!(runs, Vec::from_iter(kept), "{horizon:?}");
