@@ -2,10 +2,12 @@
 
 import json
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import ExitStack, closing
 
 import pytest
+from admin_api import AdminApi
 from backups import Operator
+from file_lease import leased
 from interrupted_jobs import copying, fill, jobs, restore_through
 from pymilvus import MilvusClient
 from server import wait_until
@@ -31,6 +33,30 @@ def test_a_restore_goes_on_after_kill_9_and_its_command_gets_the_report(start_se
         'holdfast_jobs_duration_seconds_bucket{kind="restore",le="3600"} 1',
     ):
         wait_until(series, lambda series=series: series in server.get("/metrics")[1])
+
+
+def test_a_restore_knows_the_size_of_all_its_collections_from_the_start(start_server, tmp_path):
+    operator = Operator(start_server(), tmp_path / "backups")
+    with closing(MilvusClient(operator.server.uri)) as client:
+        for number in range(2):
+            client.create_collection(f"books_{number}", dimension=256, num_shards=2)
+            rows = [{"id": n, "vector": [n / 64, float(number)] * 128} for n in range(400)]
+            client.insert(f"books_{number}", rows)
+    operator.create("nightly")
+    by_size = sorted(operator.folder.glob("objects/*/*"), key=lambda path: path.stat().st_size)
+    api = AdminApi(operator.server)
+    with ThreadPoolExecutor() as pool:
+        # The restore stops at the vectors of its first shard.
+        with ExitStack() as leases:
+            for vectors in by_size[-4:]:
+                leases.enter_context(leased(vectors))
+            waiting = pool.submit(operator.restore, "database default", "nightly", "--as", "again")
+            task = {"id": copying(operator, "restore")}
+            early = api("tasks/get", task)
+        waiting.result(120)
+    done = api("tasks/get", task)
+    assert early["bytes_done"] < done["bytes_done"] / 2
+    assert (early["bytes"], early["objects"]) == (done["bytes_done"], done["objects_done"])
 
 
 def test_administrators_list_show_and_cancel_jobs(start_server, tmp_path):

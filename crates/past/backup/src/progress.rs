@@ -21,6 +21,8 @@ pub struct Progress {
     bytes: AtomicU64,
     bytes_done: AtomicU64,
     bytes_copied: AtomicU64,
+    /// The objects and bytes that are shown until more are expected.
+    announced: Mutex<(u64, u64)>,
     bytes_per_second: Mutex<Option<u64>>,
     /// When the next part may be read, if the speed is limited.
     next: Mutex<Instant>,
@@ -39,6 +41,7 @@ impl Progress {
             bytes: AtomicU64::new(0),
             bytes_done: AtomicU64::new(0),
             bytes_copied: AtomicU64::new(0),
+            announced: Mutex::default(),
             bytes_per_second: Mutex::new(bytes_per_second),
             next: Mutex::new(started),
         }
@@ -57,6 +60,7 @@ impl Progress {
     /// Forgets the work that was expected, before the task is planned again.
     pub fn start_over(&self, phase: &'static str) {
         self.enter(phase);
+        *self.announced.lock() = (0, 0);
         for count in [
             &self.objects,
             &self.objects_done,
@@ -73,6 +77,15 @@ impl Progress {
         self.bytes.fetch_add(bytes, Relaxed);
     }
 
+    /// Shows work at once that later calls of [`Self::expect`] will add step by step. Without this,
+    /// the task would seem almost done at the end of each step.
+    pub(crate) fn announce(&self, objects: u64, bytes: u64) {
+        *self.announced.lock() = (
+            self.objects.load(Relaxed).saturating_add(objects),
+            self.bytes.load(Relaxed).saturating_add(bytes),
+        );
+    }
+
     /// Counts an object as done. Its bytes are counted while they are read; `skipped` are those that
     /// need not be read.
     pub fn done(&self, skipped: u64) {
@@ -83,11 +96,12 @@ impl Progress {
     /// Returns a snapshot of the task's progress.
     #[must_use]
     pub fn now(&self) -> BackupProgress {
+        let (announced_objects, announced_bytes) = *self.announced.lock();
         BackupProgress {
             phase: (*self.phase.lock()).to_owned(),
-            objects: self.objects.load(Relaxed),
+            objects: self.objects.load(Relaxed).max(announced_objects),
             objects_done: self.objects_done.load(Relaxed),
-            bytes: self.bytes.load(Relaxed),
+            bytes: self.bytes.load(Relaxed).max(announced_bytes),
             bytes_done: self.bytes_done.load(Relaxed),
             bytes_copied: self.bytes_copied.load(Relaxed),
             elapsed: self.started.elapsed(),

@@ -106,6 +106,34 @@ struct Copy {
 }
 
 impl Location {
+    /// Tells `progress` how much [`Self::restore`] will copy for all these collections.
+    pub fn announce_restore<'b>(
+        &self,
+        backup: &Backup,
+        collections: impl IntoIterator<Item = &'b BackedUpCollection>,
+        progress: &Progress,
+    ) {
+        // The files of a backup in the server's own store are shared, not copied.
+        if self.is_own() {
+            return;
+        }
+        let (mut objects, mut bytes) = (0_u64, 0_u64);
+        for collection in collections {
+            objects = objects.saturating_add(collection.objects);
+            bytes = bytes.saturating_add(collection.bytes);
+            // Manifests are written anew.
+            for manifest in collection.manifests.iter().flatten() {
+                objects = objects.saturating_sub(1);
+                bytes = bytes.saturating_sub(manifest.size);
+            }
+            for model in backup.models_of(&collection.meta).filter(|it| it.size > 0) {
+                objects = objects.saturating_add(1);
+                bytes = bytes.saturating_add(model.size);
+            }
+        }
+        progress.announce(objects, bytes);
+    }
+
     /// Restores a collection. Returns its definition, to be published. From the server's own store
     /// it becomes a branch.
     ///

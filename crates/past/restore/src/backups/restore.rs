@@ -128,6 +128,7 @@ impl Backups {
         .await?;
         self.window.note_jump_to(backup.ts).await?;
         let points = self.points_after(backup.ts).await?;
+        location.announce_restore(&backup, selected.iter().map(|it| it.collection), progress);
         let mut ready: Vec<(Selected<'_>, CollectionMeta)> = Vec::with_capacity(selected.len());
         for selected in selected {
             let restored = self.copy_collection(&location, &backup, &selected, &points, progress);

@@ -123,6 +123,7 @@ impl Backups {
             next_id: Some(NO_KEYS),
             ..backup.clone()
         };
+        location.announce_restore(backup, &backup.collections, progress);
         let mut all = Vec::from_iter(&backup.collections);
         all.sort_by_cached_key(|it| test_database_properties(backup, it));
         for collection in all {
