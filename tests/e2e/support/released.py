@@ -7,13 +7,15 @@ from server import PROJECT
 
 RELEASED = PROJECT / "tests" / "released"
 #: The commits of the releases, oldest first.
-VERSIONS = ("56486f7", "383e80d7", "b55654ea", "f709db80", "a1475474", "b5fab40b")
+VERSIONS = ("56486f7", "383e80d7", "b55654ea", "f709db80", "a1475474", "b5fab40b", "68b2c46d")
 #: The first release had no backups, texts or users.
 LATER_VERSIONS = VERSIONS[1:]
 #: Namespaces and the division by vector came with format level 4.
 VERSIONS_BEFORE_LEVEL_4 = VERSIONS[:4]
 #: Changes of model and stored models came with format level 5.
 VERSIONS_BEFORE_LEVEL_5 = VERSIONS[:5]
+#: Compression, vectors in 16 bits and the tokenizer `multilingual` came with format level 6.
+VERSIONS_BEFORE_LEVEL_6 = VERSIONS[:6]
 
 
 def unpack(name: str, folder: Path) -> Path:

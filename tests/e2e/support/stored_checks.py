@@ -9,6 +9,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+import stored_compressed
 import stored_divided
 import stored_models
 import stored_tenants
@@ -17,7 +18,7 @@ from cluster import ALL_ROLES, run_cluster, share_folder
 from embedding_server import serve_models, vector
 from exact import assert_hits, best, recall, scores, sparse_scores
 from pymilvus import MilvusClient
-from released import LATER_VERSIONS, VERSIONS_BEFORE_LEVEL_4, VERSIONS_BEFORE_LEVEL_5, unpack
+from released import LATER_VERSIONS, VERSIONS_BEFORE_LEVEL_4, VERSIONS_BEFORE_LEVEL_5, VERSIONS_BEFORE_LEVEL_6, unpack
 from server import Server, run_holdfast
 from stored_data import ALIVE, BITS, ROWS, UPSERTED, VECTORS, row, store
 
@@ -244,6 +245,24 @@ class StoredDataChecks:
         # In a cluster, another node may have done the search.
         if kind is not cluster:
             assert 0 < (server.metric(visits) - before) / len(keys) < len(client.list_persistent_segments(name))
+
+    def test_compressed_texts_and_vectors_in_16_bits_answer_as_they_did(self, stored, client):
+        *_, version = stored
+        name, keys = stored_compressed.NAME, range(stored_compressed.ROWS)
+        if version is None or version in VERSIONS_BEFORE_LEVEL_6:
+            assert not client.has_collection(name)
+            return
+        rounded = stored_compressed.VECTORS.astype(np.float16).tolist()
+        rows = client.query(name, filter="id >= 0", output_fields=["*"])
+        assert list(rows) == [stored_compressed.row(key) | {"v": rounded[key]} for key in keys]
+        for word in stored_compressed.SENTENCES:
+            found = client.query(name, filter=f"text_match(body, '{word}')", output_fields=["id"])
+            with_word = [key for key in keys if stored_compressed.word(key) == word]
+            assert [r["id"] for r in found] == with_word
+            hits = client.search(name, [word], anns_field="terms", limit=len(keys))[0]
+            assert sorted(hit["id"] for hit in hits) == with_word
+        hits = client.search(name, stored_compressed.VECTORS[::50], anns_field="v", limit=1)
+        assert [(one[0]["id"], one[0]["distance"]) for one in hits] == [(key, 0) for key in keys[::50]]
 
     def test_a_change_of_model_goes_on_where_it_was(self, stored, client):
         server, _, models, _, version = stored

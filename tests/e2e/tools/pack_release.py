@@ -5,6 +5,7 @@ import sys
 import tempfile
 from pathlib import Path
 
+import stored_compressed
 import stored_data
 import stored_divided
 import stored_models
@@ -27,11 +28,12 @@ def check_etcd_version() -> None:
         sys.exit(f"etcd {OLDEST_ETCD} can't open the data of etcd {version}: put etcd {OLDEST_ETCD} first on the PATH")
 
 
-def store(server: Server) -> None:
+def store(server: Server, objects: Path) -> None:
     """Stores the parts of the data that have segments of the usual size."""
     stored_data.store(server.uri)
     stored_texts.store(server.uri)
     stored_tenants.store(server.uri)
+    stored_compressed.store(server.uri, objects)
     stored_models.store(server)
 
 
@@ -58,7 +60,7 @@ def standalone_and_backup(folder: Path, commit: str, env: dict[str, str]) -> Non
     try:
         stored_divided.store(server.uri, server.data_dir / "objects")
         remove_division_settings(server)
-        store(server.start())
+        store(server.start(), server.data_dir / "objects")
         backup = ("backup", "create", "all", "--to", str(folder / "backups"), "--server", server.grpc_address)
         run_holdfast(*backup, timeout=120).check_returncode()
     finally:
@@ -80,7 +82,7 @@ def cluster(folder: Path, commit: str, env: dict[str, str]) -> None:
         for node in running.nodes:
             remove_division_settings(node)
         running.start_missing()
-        store(running.nodes[0])
+        store(running.nodes[0], folder / "objects")
         for node in running.nodes:
             node.kill9()
         running.etcd.stop()
