@@ -77,9 +77,10 @@ async fn a_request_that_is_never_finished_does_not_keep_its_connection(cx: Conte
         }
     }
     for (address, beginning, mut connection) in connections {
-        let read = timeout_at(deadline, connection.read(&mut [0; 100])).await;
+        // The server may answer with an error before it closes the connection.
+        let read = timeout_at(deadline, connection.read_to_end(&mut Vec::new())).await;
         ensure!(
-            matches!(read, Ok(Ok(0))),
+            matches!(read, Ok(Ok(_))),
             "{address} after {beginning:?}: {read:?}"
         );
     }
