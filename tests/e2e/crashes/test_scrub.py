@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from backups import Operator, moment
-from files import files_with
+from files import files_with, objects_with
 from indexes import wait_for_indexes
 from pymilvus import MilvusClient, MilvusException
 from recovery import keys
@@ -137,7 +137,7 @@ def test_own_backups_the_oldest_base_and_filtered_records_are_repaired(start_ser
         operator.run("backup", "create", "own")
         client.create_collection("purged", dimension=2)
         client.insert("purged", [rows([1])[0] | {"text": "SECRET"}])
-        wait_until("the row is copied", lambda: files_with(second / "archive", b"SECRET"), timeout=120)
+        wait_until("the row is copied", lambda: objects_with(second / "archive", b"SECRET"), timeout=120)
         client.drop_collection("purged")
     operator.run("store", "purge", "purged")
     wait_for_copy(server, second)

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 from backups import Operator
-from files import files_with
+from files import objects_with
 from rest_rows import call, create, put, rows
 from s3 import BUCKET, S3
 from second_bucket import LOCATION, bootstrap, report, wait_for_second
@@ -43,7 +43,7 @@ def test_a_bucket_that_was_away_stays_refused_until_it_is_renewed(start_server, 
     # The server runs, so the snapshot has the same ids as the history that is abandoned.
     shutil.copytree(server.data_dir, snapshot)
     put(server, [1], "abandoned")
-    wait_until("the write is copied", lambda: files_with(second / "archive", b"abandoned"))
+    wait_until("the write is copied", lambda: objects_with(second / "archive", b"abandoned"))
     go_back(server, snapshot)
 
     before = contents(second)

@@ -32,6 +32,11 @@ def files_with(folder: Path, marker: bytes) -> list[Path]:
     return found
 
 
+def objects_with(folder: Path, marker: bytes) -> list[Path]:
+    """Like `files_with`, without the files of puts that have not finished, whose names end with `#` and a number."""
+    return [path for path in files_with(folder, marker) if "#" not in path.name]
+
+
 def bytes_in(folder: Path) -> int:
     """The size of all files."""
     total = 0
