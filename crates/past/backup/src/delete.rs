@@ -12,14 +12,14 @@ use std::{collections::HashSet, time::Duration};
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use holdfast_storage::Digest;
+use holdfast_storage::{Digest, sweep_staged_files};
 use holdfast_types::{Code, Failure};
 use object_store::path::Path;
 use tokio::time::Instant;
 
 use crate::{
     Backup, Location, Progress,
-    layout::{DELETIONS, begun, copy, damage_note, deleted, deletion, document},
+    layout::{DELETIONS, OBJECTS, begun, copy, damage_note, deleted, deletion, document},
     location::REQUESTS,
 };
 
@@ -27,6 +27,8 @@ use crate::{
 const ROUND_MAX: Duration = Duration::from_secs(20 * 60);
 /// An announcement older than this was left by a dead process.
 const ANNOUNCED_MAX: Duration = Duration::from_secs(30 * 60);
+/// A temporary file that nobody has written to for this long was left by a dead process.
+const STAGED_AGE_MAX: Duration = Duration::from_secs(60 * 60);
 /// Number of objects deleted between checks of the clock.
 const BATCH: usize = 1_000;
 /// How often a deletion checks for new backups.
@@ -109,6 +111,15 @@ impl Location {
             self.remove_all(notes.collect()).await?;
         }
         Ok(done)
+    }
+
+    /// Deletes the parts of objects that crashes have left in a folder.
+    ///
+    /// # Errors
+    /// The folder can't be read, or refuses deletes.
+    pub async fn delete_staged_files(&self, now_ms: u64) -> Result<(), Failure> {
+        sweep_staged_files(self.name(), [OBJECTS], now_ms, STAGED_AGE_MAX).await?;
+        Ok(())
     }
 
     /// Ends a backup that has failed, so that it does not hold up deletions. What it has copied serves

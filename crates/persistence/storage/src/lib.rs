@@ -85,7 +85,7 @@ mod uncommitted;
 pub use cache::{Block, CacheOptions, PinnedBlocks, RangedObject, evict_obsolete_copies};
 pub use codec::{decode_manifest, encode_manifest};
 pub use error::StorageError;
-pub use local_folder::LocalFolder;
+pub use local_folder::{LocalFolder, leftovers::sweep_staged_files};
 pub use manifest::{
     Bounds, DeleteLogEntry, FileEntry, IndexEntry, Manifest, Previous, SegmentEntry, StoredBounds,
 };

@@ -5,6 +5,7 @@
 //! large objects itself and syncs them in steps, as `bytes_per_sync` does in `RocksDB`. It leaves all other
 //! calls to the library.
 
+pub(crate) mod leftovers;
 mod staged;
 #[cfg(test)]
 mod tests;

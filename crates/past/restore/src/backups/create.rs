@@ -196,6 +196,7 @@ impl Backups {
                 self.catalog.forget_backup(record.ts).await?;
             }
         }
+        location.delete_staged_files(self.clock.unix_ms()).await?;
         let deleted = match location.delete(name, progress).await {
             Err(gone) if gone.code == Code::InvalidArgument && claim.is_resumed() => {
                 return Ok(BackupReport {

@@ -17,6 +17,7 @@ use super::{Files, Session};
 use crate::{
     ObjectPath,
     history::{FirstBases, History, Need, Needs, Subject},
+    local_folder::leftovers::{store_folders, sweep_staged_files},
     paths::{self, FOLDERS, ObjectName},
     store::ListedObject,
 };
@@ -43,6 +44,9 @@ impl Session<'_> {
         let listing = listing.await?;
         Box::pin(self.history.copy_oldest_base()).await;
         self.mirror.delete_old(self.mirror_timeline).await?;
+        let location = self.parts.server.location();
+        let folders = Vec::from_iter(store_folders());
+        sweep_staged_files(location, folders, clock.unix_ms(), GRACE).await?;
         // Until the first base, nothing is known to be complete.
         let Some(oldest) = listing.oldest_base() else {
             return Ok(());

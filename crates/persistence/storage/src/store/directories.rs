@@ -2,16 +2,19 @@
 
 use std::{
     collections::HashSet,
-    fs::{self, File},
+    fs::File,
     io,
     path::{Path, PathBuf},
     sync::Arc,
-    time::{Duration, UNIX_EPOCH},
+    time::Duration,
 };
 
 use parking_lot::Mutex;
 
-use crate::{ObjectPath, archive, models, paths::FOLDERS};
+use crate::{
+    ObjectPath,
+    local_folder::leftovers::{remove_staged, store_folders},
+};
 
 /// Maximum number of folders remembered as durable. When it is reached, all are forgotten, and
 /// synced again when they are next used.
@@ -80,50 +83,9 @@ impl Directories {
 
     /// Deletes temporary files (`<name>#<digits>`) older than `age`. Returns their number.
     pub(super) fn sweep_staged(&self, now_ms: u64, age: Duration) -> io::Result<usize> {
-        let mut swept = 0;
-        let folders = FOLDERS.into_iter().chain([
-            archive::FOLDER,
-            models::FOLDER,
-            crate::recall_samples::FOLDER,
-        ]);
-        let mut folders: Vec<PathBuf> = folders.map(|f| self.0.root.join(f)).collect();
-        while let Some(folder) = folders.pop() {
-            let entries = match fs::read_dir(&folder) {
-                Ok(entries) => entries,
-                Err(e) if e.kind() == io::ErrorKind::NotFound => continue,
-                Err(e) => return Err(e),
-            };
-            for entry in entries {
-                let entry = entry?;
-                let kind = entry.file_type()?;
-                if kind.is_dir() {
-                    folders.push(entry.path());
-                } else if kind.is_file() && is_staged(&entry.file_name().to_string_lossy()) {
-                    let Ok(meta) = entry.metadata() else {
-                        continue; // published or removed just now
-                    };
-                    let written = meta.modified()?.duration_since(UNIX_EPOCH);
-                    let written_ms = written.map_or(0, |d| d.as_millis());
-                    if u128::from(now_ms).saturating_sub(written_ms) < age.as_millis() {
-                        continue;
-                    }
-                    match fs::remove_file(entry.path()) {
-                        Ok(()) => swept += 1,
-                        Err(e) if e.kind() == io::ErrorKind::NotFound => {}
-                        Err(e) => return Err(e),
-                    }
-                }
-            }
-        }
-        Ok(swept)
+        let folders = store_folders().map(|folder| self.0.root.join(folder));
+        remove_staged(folders.collect(), now_ms, age)
     }
-}
-
-/// Whether the name is that of a put that has not finished.
-pub(super) fn is_staged(name: &str) -> bool {
-    name.rsplit_once('#').is_some_and(|(base, number)| {
-        !base.is_empty() && !number.is_empty() && number.bytes().all(|b| b.is_ascii_digit())
-    })
 }
 
 fn sync(folder: &Path) -> io::Result<()> {
@@ -132,6 +94,8 @@ fn sync(folder: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::{fs, time::UNIX_EPOCH};
+
     use super::*;
 
     #[test]

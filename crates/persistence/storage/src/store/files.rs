@@ -13,7 +13,8 @@ use bytes::Bytes;
 use object_store::path::Path as Location;
 use tokio::time::Instant;
 
-use super::{Backing, Store, blocking, directories::is_staged};
+use super::{Backing, Store, blocking};
+use crate::local_folder::leftovers::is_staged;
 use crate::{
     StorageError,
     monitor::{Fault, Operation},
