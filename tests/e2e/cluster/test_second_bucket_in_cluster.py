@@ -30,7 +30,8 @@ def cluster(tmp_path, _servers):
 
 
 @pytest.mark.slow
-def test_a_cluster_on_a_folder_comes_back_from_what_two_coordinators_have_copied(cluster, tmp_path):
+@pytest.mark.parametrize("is_owner_damaged", [False, True])
+def test_a_cluster_on_a_folder_comes_back_from_what_two_coordinators_have_copied(cluster, tmp_path, is_owner_damaged):
     second = tmp_path / "second"
     wait_until("it has a base", lambda: list(second.glob("history/*/*[0-9].base")), timeout=120)
     first = cluster.active_coordinator()
@@ -57,8 +58,14 @@ def test_a_cluster_on_a_folder_comes_back_from_what_two_coordinators_have_copied
     cluster.etcd.start()
 
     words = ("bootstrap", "--from", str(second), "--etcd", cluster.etcd.endpoint, "--assume-dead")
+    env = {"HOLDFAST_STORE__PATH": str(second)}
+    if is_owner_damaged:
+        (second / "cluster").write_text("damaged")
+        refused = run_holdfast(*words, env=env)
+        assert refused.returncode != 0 and "delete that object" in refused.stderr, refused.stderr
+        (second / "cluster").unlink()
     with ThreadPoolExecutor(1) as pool:
-        running = pool.submit(run_holdfast, *words, env={"HOLDFAST_STORE__PATH": str(second)}, timeout=200)
+        running = pool.submit(run_holdfast, *words, env=env, timeout=200)
         wait_until("it has begun", lambda: running.done() or cluster.etcd.value("cluster/era"), timeout=120)
         assert not running.done(), running.result().stderr
         cluster.start_missing()

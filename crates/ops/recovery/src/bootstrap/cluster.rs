@@ -23,7 +23,7 @@ use holdfast_quorum_wal::registry::cluster_id;
 use holdfast_runtime::{Clock, SystemClock};
 use holdfast_settings::Config;
 use holdfast_storage::{
-    Mirror, Store,
+    Mirror, StorageError, Store,
     manifests::pointers,
     mirror::{
         Mirrored,
@@ -31,7 +31,7 @@ use holdfast_storage::{
     },
 };
 use holdfast_types::Timestamp;
-use holdfast_wal_protocol::{meta::NodeState, place::CopyRule};
+use holdfast_wal_protocol::{messages::ClusterId, meta::NodeState, place::CopyRule};
 
 use super::{
     DiskReport, Intent, Summary, Ties, cache_folder,
@@ -106,6 +106,7 @@ pub async fn in_etcd(
         check_own_cluster(&etcd, config).await?;
     }
     refuse_intact(&etcd, &store, &mirrored, assume_dead).await?;
+    claim_store(&store, &mirrored, from).await?;
     say("reading the objects");
     let recovered = mirror.bootstrap().await?;
     let mut recovered = recovered.context("the copy of the catalog has vanished")?;
@@ -195,6 +196,23 @@ async fn refuse_intact(
          with their disks when they start; if one refuses it then, run this again"
     );
     Ok(())
+}
+
+/// Writes the cluster's id to the store if that has lost it. Without it, the processes would take the
+/// store for a wrong one, and refuse to start.
+async fn claim_store(store: &Store, mirrored: &Mirrored, from: &str) -> anyhow::Result<()> {
+    let id = mirrored
+        .keys
+        .get(CLUSTER_ID)
+        .and_then(|id| cluster_id_in(id));
+    let id = ClusterId(id.with_context(|| format!("{CLUSTER_ID} is not in the catalog"))?);
+    match store.claim(&id.to_string()).await {
+        Err(StorageError::WrongCluster { .. } | StorageError::Damaged { .. }) => bail!(
+            "{from} has the catalog of cluster {id}, but its object `cluster` does not name that cluster, so no process \
+             would start on it: unless another cluster uses this store, delete that object"
+        ),
+        claimed => claimed.context("store"),
+    }
 }
 
 /// Replaces everything in etcd with the definitions. From here on all processes wait, and log-nodes

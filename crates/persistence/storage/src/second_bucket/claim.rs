@@ -91,7 +91,7 @@ fn cluster_id(cluster: &str) -> &str {
 }
 
 /// Checks that the owner object would let a server of this cluster start on the bucket. A missing
-/// object passes, because a start writes it.
+/// object passes, because a bootstrap or the first start after it writes the object.
 ///
 /// # Errors
 /// The object is damaged or names another cluster, or the store is unreachable.
