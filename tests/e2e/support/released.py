@@ -7,7 +7,7 @@ from server import PROJECT
 
 RELEASED = PROJECT / "tests" / "released"
 #: The commits of the releases, oldest first.
-VERSIONS = ("56486f7", "383e80d7", "b55654ea", "f709db80", "a1475474", "b5fab40b", "68b2c46d")
+VERSIONS = ("56486f7", "383e80d7", "b55654ea", "f709db80", "a1475474", "b5fab40b", "6161fe50")
 #: The first release had no backups, texts or users.
 LATER_VERSIONS = VERSIONS[1:]
 #: Namespaces and the division by vector came with format level 4.
