@@ -8,7 +8,7 @@ use std::fmt;
 
 use holdfast_types::{Bm25Params, Code, Failure, MinHashParams};
 
-use crate::{IndexKind, IndexMeta};
+use crate::{GraphLayout, IndexKind, IndexMeta};
 
 /// The `efConstruction` of the first graphs of `AUTOINDEX`.
 const AUTO_EF_CONSTRUCTION: u32 = 80;
@@ -29,17 +29,19 @@ impl IndexKind {
         refine: false,
     };
     /// What `AUTOINDEX` usually builds for dense vectors.
-    pub const AUTO_COMPACT: Self = Self::auto_graph(AUTO_EF_CONSTRUCTION, false);
+    pub const AUTO_COMPACT: Self = Self::auto_graph(AUTO_EF_CONSTRUCTION, GraphLayout::Compact);
     /// What replaces [`Self::AUTO_COMPACT`] in a shard that rests and is searched.
-    pub const AUTO_DENSE: Self = Self::auto_graph(DENSE_EF_CONSTRUCTION, false);
+    pub const AUTO_DERIVED: Self = Self::auto_graph(DENSE_EF_CONSTRUCTION, GraphLayout::Derived);
+    /// What such a shard gets in place of [`Self::AUTO_DERIVED`] if memory is too short for blocks.
+    pub const AUTO_DENSE: Self = Self::auto_graph(DENSE_EF_CONSTRUCTION, GraphLayout::Compact);
     /// What `AUTOINDEX` builds if it is asked for the fast layout. Releases up to 0.6.0 also chose it.
-    pub const AUTO_FAST: Self = Self::auto_graph(AUTO_EF_CONSTRUCTION, true);
+    pub const AUTO_FAST: Self = Self::auto_graph(AUTO_EF_CONSTRUCTION, GraphLayout::Fast);
 
-    const fn auto_graph(ef_construction: u32, fast: bool) -> Self {
+    const fn auto_graph(ef_construction: u32, layout: GraphLayout) -> Self {
         Self::Hnsw {
             m: 16,
             ef_construction,
-            fast,
+            layout,
         }
     }
 
@@ -52,7 +54,8 @@ impl IndexKind {
             Self::AUTO_COMPACT,
             Self::AUTO_FAST,
             Self::AUTO_DENSE,
-            Self::auto_graph(DENSE_EF_CONSTRUCTION, true),
+            Self::AUTO_DERIVED,
+            Self::auto_graph(DENSE_EF_CONSTRUCTION, GraphLayout::Fast),
         ];
         choices.contains(self)
     }
@@ -101,8 +104,16 @@ impl IndexKind {
             Self::Hnsw {
                 m,
                 ef_construction,
-                fast,
-            } => format!("{m},{ef_construction},{fast}"),
+                layout,
+            } => {
+                let layout = match layout {
+                    GraphLayout::Compact => "false",
+                    // Release 0.7.0 ignores the comma, and can search the file as a compact one.
+                    GraphLayout::Derived => "false,",
+                    GraphLayout::Fast => "true",
+                };
+                format!("{m},{ef_construction},{layout}")
+            }
             Self::Ivf { nlist, refine } => format!("{},{refine}", nlist.unwrap_or(0)),
             Self::SparseBm25(Bm25Params { k1, b }) => format!("{k1},{b}"),
             Self::MinHashLsh(params) => format!("{},{}", params.element_bits, params.bands),
@@ -129,6 +140,7 @@ impl IndexKind {
 
     fn parse(text: &str) -> Option<Self> {
         let (name, params) = text.strip_suffix(')')?.split_once('(')?;
+        let has_last_comma = params.ends_with(',');
         let params: Vec<&str> = params.split_terminator(',').collect();
         let positive = |text: &str| text.parse::<u32>().ok().filter(|number| *number > 0);
         Some(match (name, &params[..]) {
@@ -136,7 +148,11 @@ impl IndexKind {
             ("HNSW", &[m, ef_construction, fast]) => Self::Hnsw {
                 m: positive(m)?,
                 ef_construction: positive(ef_construction)?,
-                fast: fast.parse().ok()?,
+                layout: if has_last_comma {
+                    GraphLayout::Derived
+                } else {
+                    GraphLayout::of(fast.parse().ok()?)
+                },
             },
             ("IVF_RABITQ", &[nlist, refine]) => Self::Ivf {
                 nlist: Some(nlist.parse::<u32>().ok()?).filter(|lists| *lists > 0),
@@ -177,9 +193,13 @@ impl fmt::Display for IndexKind {
             Self::Hnsw {
                 m,
                 ef_construction,
-                fast,
+                layout,
             } => {
-                let layout = if fast { "fast" } else { "compact" };
+                let layout = match layout {
+                    GraphLayout::Compact => "compact",
+                    GraphLayout::Derived => "derived",
+                    GraphLayout::Fast => "fast",
+                };
                 write!(
                     f,
                     " (M {m}, efConstruction {ef_construction}, layout {layout})"
@@ -289,7 +309,12 @@ mod tests {
         for (kind, text) in [
             (IndexKind::Flat, "FLAT()"),
             (IndexKind::AUTO_FAST, "HNSW(16,80,true)"),
-            (IndexKind::auto_graph(200, true), "HNSW(16,200,true)"),
+            (
+                IndexKind::auto_graph(200, GraphLayout::Fast),
+                "HNSW(16,200,true)",
+            ),
+            (IndexKind::AUTO_DENSE, "HNSW(16,200,false)"),
+            (IndexKind::AUTO_DERIVED, "HNSW(16,200,false,)"),
             (IndexKind::AUTO_KEPT_LISTS, "IVF_RABITQ(4294967295,false)"),
             (IndexKind::AUTO_LISTS, "IVF_RABITQ(0,false)"),
             (IndexKind::SparseInverted, "SPARSE_INVERTED_INDEX()"),

@@ -78,7 +78,7 @@ pub use groups::{
 pub use holdfast_types::name::{NameOf, check_field_name, check_name, check_sought_name};
 pub use model::{
     AliasMeta, CollectionMeta, CollectionState, DEFAULT_DATABASE, DEFAULT_DATABASE_ID,
-    DatabaseMeta, IndexKind, IndexMeta, JsonPathMeta, LoadSpec, Moment, NewCollection,
+    DatabaseMeta, GraphLayout, IndexKind, IndexMeta, JsonPathMeta, LoadSpec, Moment, NewCollection,
     PartitionMeta, SegmentIndex,
 };
 pub use partition_key::KeyPartitions;

@@ -231,6 +231,25 @@ pub struct PartitionMeta {
     pub created: Timestamp,
 }
 
+/// Whether the walks in a graph use blocks, and where those are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GraphLayout {
+    /// There are no blocks.
+    Compact,
+    /// Query-nodes derive the blocks. Only `AUTOINDEX` chooses this, for single files.
+    Derived,
+    /// The file has the blocks, and is several times as large.
+    Fast,
+}
+
+impl GraphLayout {
+    /// Returns [`Self::Fast`] if `fast` is set, and otherwise [`Self::Compact`].
+    #[must_use]
+    pub fn of(fast: bool) -> Self {
+        if fast { Self::Fast } else { Self::Compact }
+    }
+}
+
 /// The kind of index that is built, with all parameters resolved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IndexKind {
@@ -242,8 +261,8 @@ pub enum IndexKind {
         m: u32,
         /// Size of the candidate list during the build.
         ef_construction: u32,
-        /// Whether to use the layout that is faster to search but several times as large.
-        fast: bool,
+        /// What the file has besides links and 8-bit codes.
+        layout: GraphLayout,
     },
     /// Lists of dense vectors around centroids, with 1-bit codes.
     Ivf {

@@ -2,7 +2,7 @@
 //!
 //! A segment first gets IVF lists, which take a sixth of the time of a graph. The graph follows once no
 //! merge is likely to replace the segment, so a row of a bulk load gets its graph once. A denser graph
-//! replaces that if the shard is [refined](crate::refinement).
+//! replaces that if the shard is [refined](crate::refinement), and is walked by [`blocks`] if they fit.
 //!
 //! Nothing is stored but the files themselves. A new coordinator learns what the collections need
 //! from its first pass over them, before any rebuild is due.
@@ -13,16 +13,20 @@ use std::{
     time::Duration,
 };
 
-use holdfast_index::{HnswLayout, HnswParams, IvfParams, build_bytes};
-use holdfast_meta::{CollectionMeta, IndexKind, SegmentIndex};
+use holdfast_index::{DerivedBytes, HnswLayout, HnswParams, IvfParams, build_bytes};
+use holdfast_meta::{CollectionMeta, GraphLayout, IndexKind, SegmentIndex};
 use holdfast_node_api::worker::IndexJob;
 use holdfast_scan::GRAPH_ROWS_MIN;
 use holdfast_storage::{Manifest, SegmentEntry};
 use holdfast_types::{CollectionId, Failure, IndexId, SegmentId};
 
-use self::plan::{Demand, Demands, File, Tier};
+use self::{
+    blocks::{Grants, Wish},
+    plan::{Demand, Demands, File, Tier},
+};
 use crate::{CoordinatorService, index_jobs, properties, refinement};
 
+mod blocks;
 mod plan;
 
 /// A file is rebuilt when another kind has been chosen for it for this many scheduling periods. In a
@@ -40,9 +44,17 @@ const RESTART_PERIODS: u32 = 60;
 #[derive(Default)]
 pub(crate) struct AutoIndex {
     demands: Demands,
-    /// The total index memory of all query-nodes, and when that much was last seen.
-    memory: (u64, Duration),
+    grants: Grants,
+    /// The memory of the query-nodes, and when that much was last seen.
+    memory: (Memory, Duration),
     collections: HashMap<CollectionId, LastPass>,
+}
+
+/// The memory of all query-nodes, in bytes.
+#[derive(Clone, Copy, Default)]
+struct Memory {
+    for_indexes: u64,
+    budgets: u64,
 }
 
 struct LastPass {
@@ -55,6 +67,7 @@ impl AutoIndex {
     /// Forgets the collections for which `keep` returns false.
     pub(crate) fn retain(&mut self, keep: impl Fn(CollectionId) -> bool) {
         self.collections.retain(|id, _| keep(*id));
+        self.grants.retain(&keep);
         self.demands.retain(keep);
     }
 
@@ -71,7 +84,7 @@ pub(crate) struct Rebuilds {
     pub(crate) due: Vec<IndexJob>,
     /// The builds of all graphs that are to replace lists, due or not.
     pub(crate) graphs: Vec<IndexJob>,
-    /// The builds of all denser graphs, due or not.
+    /// The builds of all graphs that get denser, or gain or lose blocks, due or not.
     pub(crate) denser: Vec<IndexJob>,
 }
 
@@ -84,11 +97,17 @@ struct Choice {
     needs_lists: bool,
     /// Whether the segment has a graph that a refinement would replace.
     may_be_denser: bool,
+    /// The blocks of the segment's graph. `None` if it has none, and a refinement would build none.
+    blocks: Option<Wish>,
     file: File,
     tier: Tier,
 }
 
 impl Choice {
+    fn key(&self) -> (SegmentId, IndexId) {
+        (self.job.segment, self.job.index)
+    }
+
     /// The tier that is built if the file is missing.
     fn first_tier(&self) -> Tier {
         if self.needs_lists {
@@ -113,9 +132,8 @@ impl CoordinatorService {
         if !refined.is_empty() && choices.iter().all(|it| it.tier == Tier::Graph) {
             reason = "the collection is searched, and its rows rest".to_owned();
         }
-        let gets_denser = |it: &Choice| {
-            it.may_be_denser && it.tier == Tier::Graph && refined.contains(&it.job.shard.index)
-        };
+        let refinements = self.refinements(meta, &choices, &refined);
+        let gets_denser = |it: &Choice| refinements.contains_key(&it.key());
         let before = self
             .auto_index
             .lock()
@@ -139,13 +157,10 @@ impl CoordinatorService {
         let mut outdated = HashMap::new();
         let mut rebuilds = Rebuilds::default();
         for choice in &choices {
-            let key = (choice.job.segment, choice.job.index);
+            let key = choice.key();
             let gets_denser = gets_denser(choice);
-            let kind = if gets_denser {
-                IndexKind::AUTO_DENSE
-            } else {
-                choice.tier.kind()
-            };
+            let kind = refinements.get(&key).cloned();
+            let kind = kind.unwrap_or(choice.tier.kind());
             let chosen = IndexJob {
                 kind: Some(kind.encode()),
                 ..choice.job.clone()
@@ -182,6 +197,42 @@ impl CoordinatorService {
         rebuilds
     }
 
+    /// The graphs that get more links, gain blocks or lose them, each with its new kind.
+    fn refinements(
+        &self,
+        meta: &CollectionMeta,
+        choices: &[Choice],
+        refined: &HashSet<u32>,
+    ) -> HashMap<(SegmentId, IndexId), IndexKind> {
+        let graphs = choices.iter().filter(|it| it.tier == Tier::Graph);
+        let graphs = graphs.filter(|_| meta.load.is_some());
+        let is_refined = |it: &Choice| refined.contains(&it.job.shard.index);
+        let denser = graphs
+            .clone()
+            .filter(|it| it.may_be_denser && is_refined(it));
+        let mut kinds = HashMap::from_iter(denser.map(|it| (it.key(), IndexKind::AUTO_DENSE)));
+        let (keys, wishes): (Vec<_>, Vec<_>) = graphs
+            .filter_map(|it| {
+                let wish = it.blocks.filter(|wish| wish.has_blocks || is_refined(it))?;
+                Some((it.key(), wish))
+            })
+            .unzip();
+        let budgets = self.memory().budgets;
+        let granted = self
+            .auto_index
+            .lock()
+            .grants
+            .choose(meta.id, &wishes, budgets);
+        for ((key, wish), is_granted) in keys.into_iter().zip(wishes).zip(granted) {
+            if is_granted && !wish.has_blocks {
+                kinds.insert(key, IndexKind::AUTO_DERIVED);
+            } else if wish.has_blocks && !is_granted {
+                kinds.insert(key, IndexKind::AUTO_DENSE);
+            }
+        }
+        kinds
+    }
+
     /// The shards of a collection that are refined now.
     async fn refined_shards(
         &self,
@@ -189,7 +240,8 @@ impl CoordinatorService {
         manifests: &[Arc<Manifest>],
         choices: &[Choice],
     ) -> HashSet<u32> {
-        let has_work = choices.len() > manifests.len() || choices.iter().any(|it| it.may_be_denser);
+        let may_gain = |it: &Choice| it.may_be_denser || it.blocks.is_some_and(|it| !it.has_blocks);
+        let has_work = choices.len() > manifests.len() || choices.iter().any(may_gain);
         if has_work && manifests.iter().any(|it| self.may_be_refined(meta, it)) {
             self.learn_whether_searched(meta.id).await;
         }
@@ -255,7 +307,8 @@ impl CoordinatorService {
     /// Chooses the kinds of all index files of a collection as if it were loaded, and returns the
     /// reason too.
     fn choose(&self, meta: &CollectionMeta, manifests: &[Arc<Manifest>]) -> (Vec<Choice>, String) {
-        let (memory, nodes) = self.index_memory();
+        let memory = self.memory().for_indexes;
+        let nodes = self.parts.queries.memory_budgets().len().max(1) as u64;
         let copies = meta
             .load
             .as_ref()
@@ -294,26 +347,33 @@ impl CoordinatorService {
         (choices, reason)
     }
 
-    /// Returns the total index memory of all query-nodes in bytes, and the number of nodes.
-    fn index_memory(&self) -> (u64, u64) {
+    /// The memory of the query-nodes, including those that may be restarting.
+    fn memory(&self) -> Memory {
         let mut budgets = self.parts.queries.memory_budgets();
         budgets.resize(budgets.len().max(1), 0);
-        let of_node = |budget: &u64| match (self.options.index_memory_bytes, *budget) {
-            (0, 0) => self.parts.budget.total(),
-            (0, bytes) | (bytes, _) => bytes,
+        let of_node = |budget: &u64| match *budget {
+            0 => self.parts.budget.total(),
+            bytes => bytes,
         };
-        let present = budgets.iter().map(of_node).fold(0, u64::saturating_add);
+        let total = budgets.iter().map(of_node).fold(0, u64::saturating_add);
+        let present = Memory {
+            for_indexes: match self.options.index_memory_bytes {
+                0 => total,
+                each => each.saturating_mul(budgets.len() as u64),
+            },
+            budgets: total,
+        };
         let now = self.parts.clock.monotonic();
         let patience = self
             .options
             .scheduling_interval
             .saturating_mul(RESTART_PERIODS);
         let (memory, seen) = &mut self.auto_index.lock().memory;
-        if present >= *memory || now.saturating_sub(*seen) >= patience {
+        if present.for_indexes >= memory.for_indexes || now.saturating_sub(*seen) >= patience {
             *memory = present;
             *seen = now;
         }
-        (*memory, budgets.len() as u64)
+        *memory
     }
 
     /// The files whose kind is left to the server, each with the tier that it gets if there is enough memory.
@@ -348,14 +408,23 @@ impl CoordinatorService {
                 let vectors = vectors_of(segment);
                 let kind = index_jobs::built_kind(index, segment);
                 let has = kind.as_ref().and_then(Tier::of);
-                let is_too_large = budget / 2
-                    < build_bytes(
-                        vectors,
-                        dim,
-                        HnswParams::TYPICAL,
-                        HnswLayout::Compact,
-                        self.parts.graph_builder,
-                    );
+                let is_too_large_for = |layout| {
+                    let builder = self.parts.graph_builder;
+                    budget / 2 < build_bytes(vectors, dim, HnswParams::TYPICAL, layout, builder)
+                };
+                let is_too_large = is_too_large_for(HnswLayout::Compact);
+                let layout = match kind {
+                    Some(IndexKind::Hnsw { layout, .. }) => Some(layout),
+                    _ => None,
+                };
+                let may_get_blocks = has == Some(Tier::Graph)
+                    && layout == Some(GraphLayout::Compact)
+                    && !is_too_large_for(HnswLayout::Derived)
+                    && vectors >= refinement::ROWS_MIN;
+                let blocks = Wish {
+                    bytes: DerivedBytes::of(vectors as usize, dim).kept as u64 * copies,
+                    has_blocks: layout == Some(GraphLayout::Derived),
+                };
                 // Only segments that were sized for IVF lists can be too large for a graph.
                 let had_lists =
                     matches!(index.first_kind(), IndexKind::Ivf { .. }) || has == Some(Tier::Lists);
@@ -382,11 +451,12 @@ impl CoordinatorService {
                         && !kind.as_ref().is_some_and(is_dense)
                         && !is_too_large
                         && vectors >= refinement::ROWS_MIN,
+                    blocks: (blocks.has_blocks || may_get_blocks).then_some(blocks),
                     file: File {
                         vectors: vectors * copies,
                         dim: dim as u64,
                         has,
-                        has_blocks: matches!(kind, Some(IndexKind::Hnsw { fast: true, .. })),
+                        has_blocks: layout == Some(GraphLayout::Fast),
                         highest,
                     },
                     tier: highest,

@@ -48,7 +48,7 @@ impl Node {
                         tracing::debug!(segment = %id, "other work needs the memory that would complete an index");
                     }
                     Some(Err(error)) => {
-                        tracing::warn!(segment = %id, %error, "could not calibrate an index or derive its codes");
+                        tracing::warn!(segment = %id, %error, "could not derive the codes or blocks of an index");
                     }
                     None => return,
                 }

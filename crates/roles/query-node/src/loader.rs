@@ -5,8 +5,8 @@ use std::{collections::BTreeSet, sync::Arc};
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_meta::CollectionMeta;
 use holdfast_runtime::CpuPool;
-use holdfast_scan::IndexFiles;
-use holdfast_segment::{IndexBuild, SealedSegment};
+use holdfast_scan::{CancelOnDrop, IndexFiles, check_intact, within_budget};
+use holdfast_segment::{IndexBuild, SealedSegment, SegmentError};
 use holdfast_storage::{Manifest, Prefetcher, SegmentEntry, Store};
 use holdfast_types::{Failure, FieldId, FileRole, IndexId, ManifestVersion};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -148,6 +148,7 @@ impl Loader {
             segment = Arc::new(segment.without_index(id));
         }
         let segment = self.add_indexes(segment, &wanted, meta).await?;
+        self.derive_blocks(&segment).await?;
         let mut pins = open.pins.clone();
         pins.retain(|(of, _)| {
             of.is_none_or(|of| entry.indexes.iter().any(|i| (i.index, i.build) == of))
@@ -185,6 +186,22 @@ impl Loader {
             Ok::<_, Failure>(segment)
         };
         self.pool.run(add).await?
+    }
+
+    /// Derives the blocks of a segment's graphs, so that its first searches are as fast as later ones.
+    async fn derive_blocks(&self, segment: &Arc<SealedSegment>) -> Result<(), Failure> {
+        if !segment.are_blocks_due() {
+            return Ok(());
+        }
+        let cancel = CancelOnDrop::new();
+        let flag = within_budget(&self.pool, cancel.flag());
+        let segment = Arc::clone(segment);
+        let derive = move || match segment.derive_blocks(&flag) {
+            // Other work has needed the memory. Searches ask for the blocks again.
+            Ok(()) | Err(SegmentError::Cancelled) => check_intact(&segment),
+            Err(error) => Err(error.into()),
+        };
+        self.pool.run_parallel(derive).await?
     }
 
     async fn open_one(
@@ -228,6 +245,10 @@ impl Loader {
                 segment
             }
         };
+        // A read does not wait for blocks, which are derived in the background once it searches.
+        if purpose == Purpose::WarmUp {
+            self.derive_blocks(&segment).await?;
+        }
         let mut pins = pins_of_indexes(&entry, &mut pin);
         pins.push((None, Arc::new(pin)));
         Ok(OpenSegment {

@@ -9,8 +9,8 @@ use holdfast_meta::{CollectionMeta, IndexKind, IndexMeta};
 use holdfast_storage::{IndexEntry, SegmentEntry};
 use holdfast_types::{Failure, IndexId};
 
-/// The search by which a new graph is judged. Its target is below the default, because real queries need
-/// less effort than calibration provides for.
+/// The search by which a new graph is judged. Its target is below the default, because a graph that
+/// such searches walk gets faster still when it is refined.
 const TRIAL: RecallTarget = RecallTarget::new(0.95, 10);
 
 /// Returns the collection's definition with `index` set to the kind that the coordinator asks for.
@@ -58,7 +58,7 @@ pub(crate) fn graph_pays(file: Bytes) -> Result<bool, Failure> {
     Ok(choice.method.is_walk())
 }
 
-/// Returns the collection's definition for a merge. `AUTOINDEX` gets IVF lists or a dense graph if most
+/// Returns the collection's definition for a merge. `AUTOINDEX` gets IVF lists or a refined graph if most
 /// source rows have that, and otherwise an ordinary graph. The coordinator chooses again if the new
 /// segment lasts.
 pub(crate) fn of_merge(
@@ -82,6 +82,8 @@ pub(crate) fn of_merge(
         };
         let kind = if most_have(|kind| matches!(kind, IndexKind::Ivf { .. })) {
             IndexKind::AUTO_LISTS
+        } else if most_have(|kind| *kind == IndexKind::AUTO_DERIVED) {
+            IndexKind::AUTO_DERIVED
         } else if most_have(|kind| kind.has_links_for(&IndexKind::AUTO_DENSE)) {
             IndexKind::AUTO_DENSE
         } else {

@@ -4,32 +4,33 @@
 //! judges its hits, and a rule says whether that is enough. The rules of an index are fitted to
 //! searches whose exact answers are known, and are stored in its file.
 //!
-//! | module    | what it does                                 |
-//! |-----------|----------------------------------------------|
-//! | `samples` | makes queries from the rows                  |
-//! | `fit`     | finds the cheapest rules that reach a recall |
-//! | `direction` | raises the target of queries that are unlike all samples |
+//! | module      | what it does                                                       |
+//! |-------------|--------------------------------------------------------------------|
+//! | `samples`   | makes queries from the rows                                        |
+//! | `traits`    | describes a query by what its search has seen                      |
+//! | `likeness`  | tells queries like the rows from others, which get a stricter rule |
+//! | `fit`       | finds the cheapest rules that reach a recall                       |
+//! | `direction` | raises the target of queries that point away from all rows         |
+//! | `stored`    | the section of an index file                                       |
 
 mod direction;
 mod fit;
+mod likeness;
 mod samples;
+mod stored;
+mod traits;
 
-use std::{array::from_fn, borrow::Cow, sync::OnceLock};
+use std::{array::from_fn, borrow::Cow};
 
-use bytes::Bytes;
-
+use self::likeness::Likeness;
 pub(crate) use self::{
     direction::SharedDirection,
     fit::{Observed, Trace},
     samples::{Sample, Samples},
-};
-use crate::{
-    error::{BuildError, DamagedIndex},
-    file::{Kind, Reader, le_bytes},
+    stored::{add_to_file, unreadable},
+    traits::{Neighbourhood, Traits},
 };
 
-/// Tag of the calibration section in HNSW and IVF index files.
-const TAG: u32 = 32;
 /// Minimum number of rows for calibration. Scanning the codes of a smaller index is as cheap as any
 /// search.
 pub(crate) const ROWS_MIN: usize = 1_024;
@@ -53,8 +54,6 @@ const WIDTH_WEIGHT: f32 = 0.25;
 const CONFIDENCE_PER_MISSED: f32 = 0.45;
 /// At a fixed recall, the search width grows roughly as the number of hits raised to this power.
 const WIDTH_PER_LIMIT: f32 = 0.8;
-/// The cap on a query's remoteness, in deviations above that of a typical row.
-const REMOTENESS_MAX: f32 = 2.5;
 
 /// The share of the nearest rows that searches should find, on average.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -63,9 +62,6 @@ pub struct RecallTarget {
     pub recall: f32,
     /// The `k` of recall@k: the number of nearest rows that count.
     pub limit: usize,
-    /// The share of the calibrated search width that the queries need: above 0, and at most 1.
-    /// Calibration provides for hard queries, so most real ones reach the recall with less.
-    pub effort: f32,
 }
 
 impl RecallTarget {
@@ -73,14 +69,10 @@ impl RecallTarget {
     /// which a graph has no good links.
     pub const SCAN: f32 = 0.999_95;
 
-    /// A target with the calibrated effort.
+    /// The target of reaching `recall` among the `limit` nearest rows.
     #[must_use]
     pub const fn new(recall: f32, limit: usize) -> Self {
-        Self {
-            recall,
-            limit,
-            effort: 1.0,
-        }
+        Self { recall, limit }
     }
 }
 
@@ -99,22 +91,16 @@ pub(crate) fn step_of(width: usize) -> usize {
 pub(crate) struct Evidence {
     /// A score of how complete the hits are. Higher means that fewer true neighbours are missing.
     confidence: f32,
-    /// How far the query is from the rows, relative to the rows' distances from each other.
-    remoteness: f32,
+    traits: Traits,
 }
 
 impl Evidence {
     /// Computes the evidence of a search at `width`. `coverage` measures how much of its hits'
-    /// neighbourhood the search has seen. `coverage` and `remoteness` are ratios on any scale.
-    pub(crate) fn new(width: usize, coverage: f32, remoteness: f32) -> Self {
-        let remoteness = remoteness.ln();
+    /// neighbourhood the search has seen, as a ratio on any scale.
+    pub(crate) fn new(width: usize, coverage: f32, traits: Traits) -> Self {
         Self {
             confidence: coverage.max(0.1).ln() + WIDTH_WEIGHT * (width as f32).ln(),
-            remoteness: if remoteness.is_finite() {
-                remoteness
-            } else {
-                0.0
-            },
+            traits,
         }
     }
 }
@@ -134,7 +120,7 @@ pub(crate) enum Next {
 pub(crate) struct Rule {
     /// The confidence at which a search stops, for a query that resembles the indexed rows.
     confidence: f32,
-    /// The extra confidence that a query needs per deviation of remoteness.
+    /// The extra confidence that a query needs if it does not resemble them.
     caution: f32,
     /// The step with which searches begin.
     first: f32,
@@ -183,14 +169,20 @@ impl Rule {
         }
     }
 
-    /// The rule for searches that are about `effort` times as wide.
-    fn scaled(self, effort: f32) -> Self {
-        let steps = effort.ln() / STEP;
-        Self {
-            confidence: self.confidence + CONFIDENCE_PER_WIDTH * effort.ln(),
-            caution: self.caution,
-            first: self.first + steps,
-            typical: self.typical + steps,
+    /// Decides whether to stop, widen or scan after `step`, which has brought a query of this
+    /// [strangeness](Likeness::strangeness) to `confidence`. `last_step` costs as much as a scan.
+    fn next(&self, confidence: f32, strangeness: f32, step: usize, last_step: usize) -> Next {
+        let needed = self.confidence + self.caution * strangeness;
+        if confidence >= needed {
+            return Next::Stop;
+        }
+        // Take only a part of the expected steps, because overshooting can't be undone.
+        let expected = (needed - confidence) / (CONFIDENCE_PER_WIDTH * STEP);
+        let next = step.saturating_add(((0.7 * expected) as usize).max(1));
+        if next > last_step {
+            Next::Scan
+        } else {
+            Next::Widen(next)
         }
     }
 }
@@ -198,15 +190,12 @@ impl Rule {
 /// The stopping rules that were fitted for an index, by limit and recall target.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Calibration {
-    /// The median remoteness of rows that serve as queries.
-    remoteness: f32,
-    /// The upward spread of the rows' remoteness from its median.
-    deviation: f32,
+    likeness: Likeness,
     rules: [[Rule; MISSED.len()]; LIMITS.len()],
 }
 
 impl Calibration {
-    /// Returns conservative rules for an index that is not calibrated yet. They search wider than
+    /// Returns conservative rules for an index that is not calibrated. They search wider than
     /// most data needs.
     pub(crate) fn cautious() -> Self {
         let strictest = Rule::of_numbers([3.4, 0.0, 17.0, 21.0]);
@@ -215,8 +204,7 @@ impl Calibration {
             MISSED.map(|missed| strictest.extrapolated(MISSED[0] / missed, more))
         };
         Self {
-            remoteness: 0.0,
-            deviation: 1.0,
+            likeness: Likeness::default(),
             rules: LIMITS.map(of_limit),
         }
     }
@@ -225,10 +213,9 @@ impl Calibration {
         measured.map_or_else(|| Cow::Owned(Self::cautious()), Cow::Borrowed)
     }
 
-    /// The rule for reaching `target` among the `depth` nearest rows. With a filter, those are more
-    /// than the target's limit.
-    pub(crate) fn rule(&self, target: RecallTarget, depth: usize) -> Rule {
-        let RecallTarget { recall, effort, .. } = target;
+    /// The rule for reaching `recall` among the `depth` nearest rows. With a filter, those are more
+    /// than the hits.
+    pub(crate) fn rule(&self, recall: f32, depth: usize) -> Rule {
         if recall >= RecallTarget::SCAN {
             return Rule::of_numbers([0.0, 0.0, SCAN_STEP, SCAN_STEP]);
         }
@@ -243,44 +230,13 @@ impl Calibration {
         let more = limit / limits[LIMITS.len() - 1];
         let rule = in_row(row).towards(in_row(row + 1), down);
         rule.extrapolated(fewer.max(1.0), more.max(1.0))
-            .scaled(effort)
     }
 
     /// Decides whether to stop, widen or scan after `step`. `last_step` is the step that costs as
     /// much as a scan.
     pub(crate) fn next(&self, rule: &Rule, seen: Evidence, step: usize, last_step: usize) -> Next {
-        let deviations = (seen.remoteness - self.remoteness) / self.deviation;
-        let needed = rule.confidence + rule.caution * deviations.clamp(0.0, REMOTENESS_MAX);
-        if seen.confidence >= needed {
-            return Next::Stop;
-        }
-        // Take only a part of the expected steps, because overshooting can't be undone.
-        let expected = (needed - seen.confidence) / (CONFIDENCE_PER_WIDTH * STEP);
-        let next = step.saturating_add(((0.7 * expected) as usize).max(1));
-        if next > last_step {
-            Next::Scan
-        } else {
-            Next::Widen(next)
-        }
-    }
-
-    /// Reads the calibration section of an index file. The cell is empty if the file has none.
-    pub(crate) fn read(file: &Reader) -> Result<OnceLock<Self>, DamagedIndex> {
-        const NAME: &str = "calibration";
-        if file.place(TAG, NAME).is_err() {
-            return Ok(OnceLock::new());
-        }
-        let section = file.array::<f32>(TAG, NAME, 2 + 4 * MISSED.len() * LIMITS.len())?;
-        let numbers = section.get();
-        if let Some(at) = numbers.iter().position(|x| !(-256.0..=256.0).contains(x)) {
-            return Err(section.damaged(at, "not between -256 and 256"));
-        }
-        let rules = numbers[2..].as_chunks::<4>().0;
-        Ok(OnceLock::from(Self {
-            remoteness: numbers[0],
-            deviation: numbers[1],
-            rules: from_fn(|row| from_fn(|at| Rule::of_numbers(rules[row * MISSED.len() + at]))),
-        }))
+        let strangeness = self.likeness.strangeness(&seen.traits);
+        rule.next(seen.confidence, strangeness, step, last_step)
     }
 }
 
@@ -289,34 +245,6 @@ fn locate(grid: &[f32], x: f32) -> (usize, f32) {
     let at = grid[1..grid.len() - 1].partition_point(|&point| point < x);
     let part = (x / grid[at]).ln() / (grid[at + 1] / grid[at]).ln();
     (at, part.clamp(0.0, 1.0))
-}
-
-/// Calibrates an index file with `measure`, and returns a copy of the file that includes the
-/// result.
-pub(crate) fn add_to_file(
-    file: Vec<u8>,
-    kind: Kind,
-    measure: impl FnOnce(Bytes) -> Result<Calibration, BuildError>,
-) -> Result<Vec<u8>, BuildError> {
-    let file = Reader::open(file.into(), kind).map_err(|e| unreadable(&e))?;
-    let measured = measure(file.all_bytes())?;
-    let mut numbers = vec![measured.remoteness, measured.deviation];
-    numbers.extend(
-        measured
-            .rules
-            .as_flattened()
-            .iter()
-            .flat_map(|rule| rule.numbers()),
-    );
-    // The section goes first, so that it is in the head of a file that is read by ranges.
-    file.with_first_section(kind, TAG, le_bytes(&numbers))
-}
-
-/// The error for a file that was just built and does not open.
-pub(crate) fn unreadable(damage: &DamagedIndex) -> BuildError {
-    BuildError::Column {
-        problem: damage.to_string(),
-    }
 }
 
 #[cfg(test)]

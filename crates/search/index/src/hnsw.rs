@@ -7,7 +7,7 @@
 //! | [`quantizer`]   | turns rows into 8-bit codes; distances from a query to codes               |
 //! | [`build`]       | builds the graph                                                           |
 //! | `write`         | makes every node reachable, orders nodes for locality, writes the file     |
-//! | [`layout`]      | changes a file to the fast layout                                          |
+//! | [`layout`]      | changes a file to the fast or the derived layout                           |
 //! | [`blocks`]      | the 1-bit codes of each node's neighbours, stored or derived               |
 //! | [`index`]       | opens the file and validates it                                            |
 //! | [`checks`]      | checks the order of nodes and the upper levels                             |
@@ -52,11 +52,12 @@ mod walk;
 mod widening;
 mod write;
 
+pub use blocks::DerivedBytes;
 pub use build::{
     BuildProgress, GraphBuilder, HnswBuild, HnswParams, MergedIndex, build_bytes, build_hnsw,
 };
-pub use calibrate::calibrate_hnsw;
-pub use index::{DerivedBytes, HnswIndex};
+pub use calibrate::{calibrate_hnsw, lay_out_derived_and_calibrate};
+pub use index::HnswIndex;
 pub use layout::{HnswLayout, lay_out_fast};
 pub use target::HnswEffort;
 

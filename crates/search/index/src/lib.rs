@@ -60,7 +60,8 @@ pub use estimates::{Estimate, Estimates, exact_distances};
 pub use flat::{BATCH_QUERIES, FlatCodes, flat_search, flat_search_batch};
 pub use hnsw::{
     BuildProgress, DerivedBytes, GraphBuilder, HnswBuild, HnswEffort, HnswIndex, HnswLayout,
-    HnswParams, MergedIndex, build_bytes, build_hnsw, calibrate_hnsw, lay_out_fast,
+    HnswParams, MergedIndex, build_bytes, build_hnsw, calibrate_hnsw,
+    lay_out_derived_and_calibrate, lay_out_fast,
 };
 pub use ivf::{IvfIndex, IvfParams, IvfSearch, build_ivf, calibrate_ivf};
 pub use kernel::with_wide_vectors;

@@ -7,7 +7,7 @@ use std::{
 
 use holdfast_index::{
     BuildProgress, Cancel, GraphBuilder, HnswBuild, HnswLayout, HnswParams, IvfParams, VectorData,
-    build_bytes, build_ivf, lay_out_fast,
+    build_bytes, build_ivf, lay_out_derived_and_calibrate, lay_out_fast,
 };
 use holdfast_types::Metric;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
@@ -52,6 +52,8 @@ fn a_build_needs_about_what_it_says() {
         (20_000, 32, 16, HnswLayout::Compact, GraphBuilder::Holdfast),
         (6_000, 384, 16, HnswLayout::Compact, GraphBuilder::Holdfast),
         (6_000, 64, 48, HnswLayout::Compact, GraphBuilder::Holdfast),
+        (20_000, 32, 16, HnswLayout::Derived, GraphBuilder::Holdfast),
+        (6_000, 384, 16, HnswLayout::Derived, GraphBuilder::Holdfast),
         (6_000, 128, 16, HnswLayout::Fast, GraphBuilder::Holdfast),
         (4_000, 384, 24, HnswLayout::Fast, GraphBuilder::Holdfast),
         (6_000, 8, 4, HnswLayout::Compact, GraphBuilder::HnswRs),
@@ -74,7 +76,8 @@ fn a_build_needs_about_what_it_says() {
         };
         let index = build.run(&data, None, &cancel).unwrap();
         let index = match layout {
-            HnswLayout::Compact | HnswLayout::Derived => index,
+            HnswLayout::Compact => index,
+            HnswLayout::Derived => lay_out_derived_and_calibrate(index, &data, &cancel).unwrap(),
             HnswLayout::Fast => lay_out_fast(index, &data, &cancel).unwrap(),
         };
         let needed = (PEAK.load(Relaxed) - before) as u64;

@@ -2,7 +2,7 @@
 //! manifests.
 
 use holdfast_index::{HnswLayout, HnswParams, IvfParams, ScalarIndexKind, has_sign_codes};
-use holdfast_meta::{CollectionMeta, IndexKind, IndexMeta, SegmentIndex};
+use holdfast_meta::{CollectionMeta, GraphLayout, IndexKind, IndexMeta, SegmentIndex};
 use holdfast_segment::{IndexBuild, JsonCast, Prefilter};
 use holdfast_storage::IndexEntry;
 use holdfast_types::{CollectionSchema, DataType, Failure};
@@ -67,13 +67,9 @@ pub fn index_build(
         IndexKind::Hnsw {
             m,
             ef_construction,
-            fast,
+            layout,
         } => Ok(Some(IndexBuild::Hnsw {
-            layout: if !fast && index.is_automatic() {
-                HnswLayout::Derived
-            } else {
-                HnswLayout::of(fast)
-            },
+            layout: hnsw_layout(layout),
             metric: index
                 .metric
                 .ok_or_else(|| defect("a graph without a metric"))?
@@ -101,6 +97,15 @@ pub fn index_build(
                 max_gram,
             })))
         }
+    }
+}
+
+/// The layout of the catalog, as the index names it.
+pub(crate) fn hnsw_layout(layout: GraphLayout) -> HnswLayout {
+    match layout {
+        GraphLayout::Compact => HnswLayout::Compact,
+        GraphLayout::Derived => HnswLayout::Derived,
+        GraphLayout::Fast => HnswLayout::Fast,
     }
 }
 

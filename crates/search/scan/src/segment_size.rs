@@ -82,10 +82,10 @@ fn index_bytes(meta: &CollectionMeta, field: &FieldSchema, builder: GraphBuilder
         Some(&IndexKind::Hnsw {
             m,
             ef_construction,
-            fast,
+            layout,
         }) => (
             HnswParams::nearest(m, ef_construction),
-            HnswLayout::of(fast),
+            crate::index_kind::hnsw_layout(layout),
         ),
         Some(&IndexKind::Ivf { nlist, refine }) => {
             // Assume the worst case: an `nlist` that is too large for a segment costs as much per

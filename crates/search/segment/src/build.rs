@@ -10,7 +10,7 @@ use holdfast_expr::PathStep;
 use holdfast_index::{
     BuildError, BuildProgress, Cancel, GraphBuilder, HnswBuild, HnswLayout, MergedIndex,
     ScalarIndexKind, SparseValues, VectorData, build_ivf, build_scalar, build_sparse,
-    calibrate_hnsw, calibrate_ivf, lay_out_fast,
+    calibrate_hnsw, calibrate_ivf, lay_out_derived_and_calibrate, lay_out_fast,
 };
 use holdfast_text::inverted::TextIndexBuilder;
 use holdfast_types::{Category, CollectionSchema, DataType, FieldId, IndexId};
@@ -123,11 +123,13 @@ fn build_from(
                 ..HnswBuild::new(*metric, *params)
             };
             let graph = graph.run(&data, column.rows(), cancel)?;
-            let graph = match layout {
-                HnswLayout::Compact | HnswLayout::Derived => graph,
-                HnswLayout::Fast => lay_out_fast(graph, &data, cancel)?,
-            };
-            calibrate_hnsw(graph, &data, cancel)?
+            match layout {
+                HnswLayout::Compact => calibrate_hnsw(graph, &data, cancel)?,
+                HnswLayout::Derived => lay_out_derived_and_calibrate(graph, &data, cancel)?,
+                HnswLayout::Fast => {
+                    calibrate_hnsw(lay_out_fast(graph, &data, cancel)?, &data, cancel)?
+                }
+            }
         }
         IndexBuild::Ivf { metric, params } => {
             let column = segment.vectors(field).map_err(|e| column_error(&e))?;

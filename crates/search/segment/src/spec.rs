@@ -146,20 +146,11 @@ impl SearchParams {
 
     /// The recall target of a graph for `limit` hits, if the search has one.
     pub(crate) fn graph_target(&self, limit: usize) -> Option<RecallTarget> {
-        self.target(limit, self.graph_effort)
+        self.recall.map(|recall| RecallTarget::new(recall, limit))
     }
 
-    /// The recall target of an IVF index for `limit` hits, if the search has one.
     pub(crate) fn ivf_target(&self, limit: usize) -> Option<RecallTarget> {
-        self.target(limit, self.ivf_effort)
-    }
-
-    fn target(&self, limit: usize, effort: Option<f32>) -> Option<RecallTarget> {
-        self.recall.map(|recall| RecallTarget {
-            recall,
-            limit,
-            effort: effort.unwrap_or(1.0),
-        })
+        self.graph_target(limit)
     }
 }
 

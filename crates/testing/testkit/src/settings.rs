@@ -122,7 +122,7 @@ impl Settings {
                         IndexKind::Hnsw {
                             m: 8,
                             ef_construction: 40,
-                            fast: false,
+                            layout: holdfast_meta::GraphLayout::Compact,
                         },
                         Some(Metric::L2),
                     ),

@@ -10,8 +10,8 @@ use holdfast_types::{
 
 use super::{InvalidField, items, pairs_from_wire, pairs_to_wire, positive, schema};
 use crate::{
-    CollectionMeta, CollectionState, IndexKind, IndexMeta, JsonPathMeta, LoadSpec, Moment,
-    PartitionMeta, model::CONSISTENCY_MAX, property::Defaults,
+    CollectionMeta, CollectionState, GraphLayout, IndexKind, IndexMeta, JsonPathMeta, LoadSpec,
+    Moment, PartitionMeta, model::CONSISTENCY_MAX, property::Defaults,
 };
 
 pub(super) fn to_wire(meta: &CollectionMeta) -> pb::Collection {
@@ -184,11 +184,11 @@ fn index_to_wire(index: &IndexMeta) -> pb::Index {
         IndexKind::Hnsw {
             m,
             ef_construction,
-            fast,
+            layout,
         } => Kind::Hnsw(pb::Hnsw {
             m: *m,
             ef_construction: *ef_construction,
-            fast: *fast,
+            fast: *layout == GraphLayout::Fast,
         }),
         &IndexKind::Ivf { nlist, refine } => Kind::Ivf(pb::Ivf {
             nlist: nlist.unwrap_or(0),
@@ -270,7 +270,7 @@ fn index_from_wire(wire: pb::Index) -> Result<IndexMeta, InvalidField> {
         })) => IndexKind::Hnsw {
             m,
             ef_construction,
-            fast,
+            layout: GraphLayout::of(fast),
         },
         Some(Kind::Ivf(pb::Ivf { nlist, refine })) => IndexKind::Ivf {
             nlist: (nlist > 0).then_some(nlist),

@@ -63,7 +63,7 @@ pub(crate) fn full_collection() -> CollectionMeta {
         IndexKind::Hnsw {
             m: 16,
             ef_construction: 200,
-            fast: false,
+            layout: crate::GraphLayout::Compact,
         },
         IndexKind::SparseInverted,
         IndexKind::BinFlat,
@@ -163,8 +163,8 @@ fn values_survive_a_round_trip() {
     check(&in_groups);
     let mut with_fast_graph = full_collection();
     for index in &mut with_fast_graph.indexes {
-        if let IndexKind::Hnsw { fast, .. } = &mut index.kind {
-            *fast = true;
+        if let IndexKind::Hnsw { layout, .. } = &mut index.kind {
+            *layout = crate::GraphLayout::Fast;
         }
     }
     check(&with_fast_graph);

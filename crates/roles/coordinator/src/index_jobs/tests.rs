@@ -9,7 +9,7 @@ const P: PartitionId = PartitionId(7);
 const GRAPH: IndexKind = IndexKind::Hnsw {
     m: 16,
     ef_construction: 200,
-    fast: false,
+    layout: holdfast_meta::GraphLayout::Compact,
 };
 
 fn index(id: i64, field: FieldId, kind: IndexKind) -> IndexMeta {

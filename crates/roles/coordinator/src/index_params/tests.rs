@@ -57,10 +57,14 @@ fn shown(r: &ResolvedIndex) -> String {
         IndexKind::Hnsw {
             m,
             ef_construction,
-            fast,
+            layout,
         } => format!(
             "{}hnsw {m} {ef_construction}",
-            if fast { "fast " } else { "" }
+            if layout == holdfast_meta::GraphLayout::Fast {
+                "fast "
+            } else {
+                ""
+            }
         ),
         IndexKind::Ivf { nlist, refine } => format!("ivf {nlist:?} {refine}"),
         IndexKind::Flat => "flat".to_owned(),

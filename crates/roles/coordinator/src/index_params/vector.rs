@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use holdfast_index::IvfParams;
-use holdfast_meta::IndexKind;
+use holdfast_meta::{GraphLayout, IndexKind};
 use holdfast_types::{
     Bm25Params, Code, CollectionSchema, Failure, FieldSchema, Metric, MinHashFunction,
     MinHashParams, VectorType,
@@ -378,7 +378,7 @@ fn dense(field: &FieldSchema, index_type: &str, params: &ParamMap) -> Result<Ind
     Ok(IndexKind::Hnsw {
         m,
         ef_construction,
-        fast,
+        layout: GraphLayout::of(fast),
     })
 }
 

@@ -32,7 +32,7 @@ async fn an_index_is_named_after_its_field_and_made_once() {
         IndexKind::Hnsw {
             m: 16,
             ef_construction: 200,
-            fast: false,
+            layout: holdfast_meta::GraphLayout::Compact,
         }
     );
     assert_eq!(index.asked[0], ("index_type".to_owned(), "HNSW".to_owned()));

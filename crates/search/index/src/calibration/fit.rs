@@ -4,13 +4,18 @@ use std::ops::RangeInclusive;
 
 use super::{
     CONFIDENCE_PER_WIDTH, Calibration, Evidence, JUDGED, LIMITS, MISSED, Next, Rule, STEP,
+    likeness::Likeness,
     samples::{Family, Sample},
     step_of, width_at,
 };
 
-/// The values of [`Rule::caution`] that are tried. None is zero, because real queries may be more remote
+/// The values of [`Rule::caution`] that are tried. None is zero, because real queries may be stranger
 /// than any sample.
-const CAUTIONS: [f32; 4] = [0.15, 0.35, 0.55, 0.75];
+const CAUTIONS: [f32; 6] = [0.4, 0.8, 1.2, 1.6, 2.1, 2.7];
+/// The borders of the queries that resemble the rows which are tried, in standard deviations.
+const BORDERS: [f32; 4] = [0.5, 1.0, 1.6, 2.3];
+/// Fewer rows than this do not show how the traits of rows are spread. All queries then get the same rule.
+const LIKENESS_ROWS_MIN: usize = 32;
 /// The range in which a rule's confidence is sought. At the low end every search stops at once, and
 /// at the high end none does.
 const CONFIDENCES: (f32, f32) = (-5.0, 11.0);
@@ -22,9 +27,7 @@ const PAIR_TOLERANCE: f32 = 2.5;
 /// Recall may be this much below its target if the samples were easier than real queries by chance.
 const TOLERANCE: f32 = 0.008;
 /// The weight of queries that are indexed rows in a rule's cost, relative to other sample queries.
-const ROW_WEIGHT: f32 = 3.0;
-/// Lower limit of the deviation of remoteness. Smaller differences are noise.
-const DEVIATION_MIN: f32 = 0.03;
+const ROW_WEIGHT: f32 = 6.0;
 
 /// The state of a sample search after one widening step.
 #[derive(Clone, Copy, Debug)]
@@ -55,12 +58,35 @@ impl Trace {
             })
             .collect()
     }
+}
 
-    fn after(&self, steps: usize) -> Observed {
-        let known = steps.min(self.steps.len() - 1);
-        let mut observed = self.steps[known];
-        observed.evidence.confidence += (steps - known) as f32 * STEP * CONFIDENCE_PER_WIDTH;
-        observed
+/// The state of a sample search after one widening step, as a rule sees it.
+#[derive(Clone, Copy)]
+struct Judged {
+    confidence: f32,
+    strangeness: f32,
+    /// The share of the true nearest rows that the search has not found.
+    missed: f32,
+}
+
+/// The steps of one sample search, as a rule sees them.
+struct Walk(Vec<Judged>);
+
+impl Walk {
+    fn of(trace: &Trace, likeness: &Likeness) -> Self {
+        let judge = |observed: &Observed| Judged {
+            confidence: observed.evidence.confidence,
+            strangeness: likeness.strangeness(&observed.evidence.traits),
+            missed: 1.0 - observed.found as f32 / trace.limit as f32,
+        };
+        Self(trace.steps.iter().map(judge).collect())
+    }
+
+    fn after(&self, steps: usize) -> Judged {
+        let known = steps.min(self.0.len() - 1);
+        let mut judged = self.0[known];
+        judged.confidence += (steps - known) as f32 * STEP * CONFIDENCE_PER_WIDTH;
+        judged
     }
 }
 
@@ -69,69 +95,98 @@ impl Calibration {
     /// scan. `is_beam` is true for graphs, whose beam must hold all hits, and whose work a later
     /// scan can't reuse.
     pub(crate) fn fit(traces: &[Trace], steps: RangeInclusive<usize>, is_beam: bool) -> Self {
-        let of_limit = |limit| traces.iter().filter(move |trace| trace.limit == limit);
-        let rows = of_limit(JUDGED).filter(|trace| trace.family == Family::Row);
-        let last_steps = rows.filter_map(|trace| trace.steps.last());
-        let mut remoteness: Vec<f32> = last_steps.map(|it| it.evidence.remoteness).collect();
-        let mut fitted = Self::cautious();
-        if remoteness.is_empty() {
-            return fitted;
-        }
-        fitted.remoteness = quantile(&mut remoteness, 0.5);
-        fitted.deviation = (quantile(&mut remoteness, 0.84) - fitted.remoteness).max(DEVIATION_MIN);
-        for (at, limit) in LIMITS.into_iter().enumerate() {
-            let replay = Replay {
-                calibration: &fitted,
-                traces: of_limit(limit).collect(),
+        let replay = |limit, likeness: &Likeness| {
+            let traces = traces.iter().filter(|trace| trace.limit == limit);
+            let mut walks: [Vec<Walk>; _] = Default::default();
+            for trace in traces {
+                walks[trace.family as usize].push(Walk::of(trace, likeness));
+            }
+            let first = if is_beam { step_of(limit) } else { 0 };
+            Replay {
+                walks,
+                first: first.max(*steps.start()),
                 steps: steps.clone(),
                 is_beam,
-            };
-            if replay.traces.iter().any(|it| it.family == Family::Row) {
-                let first = if is_beam { step_of(limit) } else { 0 };
-                fitted.rules[at] = replay.cheapest_rules(first.max(*steps.start()));
+            }
+        };
+        // One border and one caution serve all targets and limits. More would overfit the samples.
+        let mut best = (f32::INFINITY, Likeness::default(), 0.0);
+        for likeness in likenesses(traces) {
+            let replay = replay(JUDGED, &likeness);
+            for caution in CAUTIONS {
+                let cost = replay.cost_with(caution);
+                if cost < best.0 {
+                    best = (cost, likeness.clone(), caution);
+                }
             }
         }
-        fitted
+        let (_, likeness, caution) = best;
+        let mut rules = Self::cautious().rules;
+        for (rules, limit) in rules.iter_mut().zip(LIMITS) {
+            let replay = replay(limit, &likeness);
+            if !replay.of(Family::Row).is_empty() {
+                *rules = MISSED.map(|missed| replay.cheapest_rule(caution, missed));
+            }
+        }
+        Self { likeness, rules }
     }
 }
 
+/// The ways to tell the rows from other queries that are worth trying.
+fn likenesses(traces: &[Trace]) -> Vec<Likeness> {
+    let traits_of = |family| {
+        let traces = traces.iter();
+        let traces = traces.filter(|trace| trace.limit == JUDGED && trace.family == family);
+        Vec::from_iter(traces.filter_map(|trace| Some(trace.steps.last()?.evidence.traits)))
+    };
+    let rows = traits_of(Family::Row);
+    if rows.len() < LIKENESS_ROWS_MIN {
+        return Vec::new();
+    }
+    let likeness = Likeness::fit(&rows, &Family::OTHERS.map(traits_of));
+    Vec::from(BORDERS.map(|border| likeness.beginning_at(border)))
+}
+
 /// Replays the recorded searches of one limit under candidate rules.
-struct Replay<'a> {
-    calibration: &'a Calibration,
-    traces: Vec<&'a Trace>,
+struct Replay {
+    /// The searches of each [`Family`].
+    walks: [Vec<Walk>; 1 + Family::OTHERS.len()],
+    /// The earliest step with which a search can begin.
+    first: usize,
     steps: RangeInclusive<usize>,
     is_beam: bool,
 }
 
-impl Replay<'_> {
-    fn cheapest_rules(&self, first: usize) -> [Rule; MISSED.len()] {
-        let rule = |caution| Rule {
+impl Replay {
+    /// A measure of what the usual targets cost with this caution.
+    fn cost_with(&self, caution: f32) -> f32 {
+        let cost = |missed| {
+            let rule = self.loosest(self.earliest(caution), missed);
+            let cost = |family| mean(&self.costs(&rule, family)).ln();
+            ROW_WEIGHT * cost(Family::Row) + cost(Family::Mean)
+        };
+        cost(MISSED[1]) + cost(MISSED[2])
+    }
+
+    fn cheapest_rule(&self, caution: f32, missed: f32) -> Rule {
+        let mut rule = self.loosest(self.earliest(caution), missed);
+        // Skip the early steps, after which hardly any search stops.
+        let early = quantile(&mut self.costs(&rule, Family::Row), 0.25);
+        rule.first = step_of(early as usize)
+            .min(*self.steps.end())
+            .max(self.first) as f32;
+        rule = self.loosest(rule, missed);
+        rule.typical = mean(&self.costs(&rule, Family::Row)).ln() / STEP;
+        rule
+    }
+
+    /// A rule that begins as early as possible, and has no confidence yet.
+    fn earliest(&self, caution: f32) -> Rule {
+        Rule {
             caution,
-            first: first as f32,
+            first: self.first as f32,
             ..Rule::default()
-        };
-        // Use one caution for all targets. Choosing it per target would overfit the samples.
-        let cost_with = |caution| {
-            let cost = |missed| {
-                let rule = self.loosest(rule(caution), missed);
-                let cost = |family| mean(&self.costs(&rule, family)).ln();
-                ROW_WEIGHT * cost(Family::Row) + cost(Family::Mean)
-            };
-            (cost(MISSED[1]) + cost(MISSED[2]), caution)
-        };
-        let tried = CAUTIONS.into_iter().filter(|_| self.is_beam).map(cost_with);
-        let caution = tried
-            .min_by(|a, b| a.0.total_cmp(&b.0))
-            .map_or(0.0, |it| it.1);
-        MISSED.map(|missed| {
-            let mut rule = self.loosest(rule(caution), missed);
-            // Skip the early steps, after which hardly any search stops.
-            let early = quantile(&mut self.costs(&rule, Family::Row), 0.25);
-            rule.first = step_of(early as usize).min(*self.steps.end()).max(first) as f32;
-            rule = self.loosest(rule, missed);
-            rule.typical = mean(&self.costs(&rule, Family::Row)).ln() / STEP;
-            rule
-        })
+        }
     }
 
     /// Returns `rule` with the lowest confidence at which every query family meets the miss rate
@@ -146,17 +201,18 @@ impl Replay<'_> {
             let is_enough = self.missed(&rule, Family::Mean, 1.7) <= tolerated
                 && self.missed(&rule, Family::Row, 2.5) <= tolerated
                 && self.missed(&rule, Family::Row, 0.5) <= missed
-                && self.missed(&rule, Family::Noisy, 0.0) <= tolerated
-                && self.missed(&rule, Family::Centre, 0.5) <= tolerated
+                && self.missed(&rule, Family::Noisy, 1.7) <= tolerated
+                && self.missed(&rule, Family::Centre, 1.7) <= tolerated
                 && self.missed(&rule, Family::Pair, -0.5) <= PAIR_TOLERANCE * missed;
             *(if is_enough { &mut high } else { &mut low }) = rule.confidence;
         }
         // If the first step is enough for the samples, it need not be for queries with less evidence.
-        let at_first = |trace: &Trace| trace.after(rule.first_step() - self.steps.start());
-        let rows = self
-            .of(Family::Row)
-            .map(|trace| at_first(trace).evidence.confidence);
-        let least = quantile(&mut rows.collect::<Vec<_>>(), 0.05) - rule.caution;
+        let at_first = |walk: &Walk| {
+            walk.after(rule.first_step() - self.steps.start())
+                .confidence
+        };
+        let rows = self.of(Family::Row).iter().map(at_first);
+        let least = quantile(&mut Vec::from_iter(rows), 0.05) - CAUTIONS[0];
         Rule {
             confidence: high.max(least),
             ..rule
@@ -168,9 +224,8 @@ impl Replay<'_> {
         let mut count = 0.0_f32;
         let mut sum = 0.0;
         let mut squares = 0.0;
-        for trace in self.of(family) {
-            let found = self.run(rule, trace).1.unwrap_or(trace.limit);
-            let missed = 1.0 - found as f32 / trace.limit as f32;
+        for walk in self.of(family) {
+            let missed = self.run(rule, walk).1.unwrap_or(0.0);
             count += 1.0;
             sum += missed;
             squares += missed * missed;
@@ -182,23 +237,23 @@ impl Replay<'_> {
     /// Returns the cost of each search of a query family under `rule`, expressed as a search width.
     fn costs(&self, rule: &Rule, family: Family) -> Vec<f32> {
         let scan = width_at(*self.steps.end());
-        let cost = |trace| match self.run(rule, trace) {
+        let cost = |walk| match self.run(rule, walk) {
             (step, Some(_)) => width_at(step),
             (step, None) if self.is_beam => width_at(step) + scan,
             (_, None) => scan,
         };
-        self.of(family).map(|trace| cost(trace) as f32).collect()
+        self.of(family).iter().map(|it| cost(it) as f32).collect()
     }
 
-    /// Replays a search under `rule`. Returns its last step, and the number of true hits found,
-    /// which is `None` if it ends with a scan.
-    fn run(&self, rule: &Rule, trace: &Trace) -> (usize, Option<usize>) {
+    /// Replays a search under `rule`. Returns its last step, and the share of the hits that it has
+    /// missed, which is `None` if it ends with a scan.
+    fn run(&self, rule: &Rule, walk: &Walk) -> (usize, Option<f32>) {
         let mut step = rule.first_step();
         let last = *self.steps.end();
         while step <= last {
-            let observed = trace.after(step - self.steps.start());
-            match self.calibration.next(rule, observed.evidence, step, last) {
-                Next::Stop => return (step, Some(observed.found)),
+            let seen = walk.after(step - self.steps.start());
+            match rule.next(seen.confidence, seen.strangeness, step, last) {
+                Next::Stop => return (step, Some(seen.missed)),
                 Next::Widen(next) => step = next,
                 Next::Scan => break,
             }
@@ -206,11 +261,8 @@ impl Replay<'_> {
         (step, None)
     }
 
-    fn of(&self, family: Family) -> impl Iterator<Item = &Trace> {
-        self.traces
-            .iter()
-            .copied()
-            .filter(move |trace| trace.family == family)
+    fn of(&self, family: Family) -> &[Walk] {
+        &self.walks[family as usize]
     }
 }
 

@@ -4,7 +4,7 @@
 use half::{bf16, f16};
 use holdfast_types::{Metric, VectorType};
 
-use super::{JUDGED, LIMITS};
+use super::{JUDGED, LIMITS, likeness::OTHER_FAMILIES};
 use crate::{
     kernel::dense,
     rows::FloatRows,
@@ -26,9 +26,15 @@ pub(super) enum Family {
     Noisy,
 }
 
+impl Family {
+    /// The families that are no rows.
+    pub(super) const OTHERS: [Self; OTHER_FAMILIES] =
+        [Self::Mean, Self::Centre, Self::Pair, Self::Noisy];
+}
+
 const FAMILIES: [Family; 9] = {
     use Family::{Centre, Mean, Noisy, Pair, Row};
-    [Row, Mean, Row, Pair, Mean, Row, Mean, Noisy, Centre]
+    [Row, Mean, Row, Pair, Mean, Row, Pair, Noisy, Centre]
 };
 /// One in this many rounds through [`FAMILIES`] is for the largest limit. It costs most, and varies least.
 const ROUNDS_PER_LARGE: usize = 4;

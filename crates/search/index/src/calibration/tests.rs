@@ -1,76 +1,84 @@
 //! Tests of the stored form, and of the rules between and beyond the fitted ones.
 
+use bytes::Bytes;
 use holdfast_types::Metric;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::*;
 use crate::{
     AllowedRows, Cancel, DistanceRange, Forced, HnswEffort, HnswIndex, HnswParams, IvfIndex,
-    QueryVector, VectorData, build_hnsw, calibrate_hnsw, flat_search,
+    QueryVector, VectorData, build_hnsw, calibrate_hnsw,
+    file::{Kind, Reader},
+    flat_search,
 };
 
 const HNSW: &[u8] = include_bytes!("../../testdata/hnsw-v2.idx");
 const IVF: &[u8] = include_bytes!("../../testdata/ivf-v1.idx");
 
-/// A calibration whose numbers count up from 0 in their stored order.
-fn counting() -> Calibration {
-    let rule = |at: usize| Rule::of_numbers(from_fn(|i| (2 + 4 * at + i) as f32));
+/// A calibration whose numbers count up from `first` in their stored order.
+fn counting(first: f32) -> Calibration {
+    let number = |at: usize| first + at as f32;
+    let rule = |at: usize| Rule::of_numbers(from_fn(|i| number(Likeness::NUMBERS + 4 * at + i)));
     Calibration {
-        remoteness: 0.0,
-        deviation: 1.0,
+        likeness: Likeness::of_numbers(&from_fn(number)),
         rules: from_fn(|row| from_fn(|at| rule(5 * row + at))),
     }
 }
 
+fn counting_bytes(count: u8) -> Vec<u8> {
+    Vec::from_iter((0..count).flat_map(|i| f32::from(i).to_le_bytes()))
+}
+
 #[test]
 fn a_calibration_is_one_more_section_of_the_same_version() {
-    let golden: Vec<u8> = (0..62_u8)
-        .flat_map(|i| f32::from(i).to_le_bytes())
-        .collect();
+    let golden = counting_bytes(127);
     for (file, kind) in [(HNSW, Kind::Hnsw), (IVF, Kind::Ivf)] {
-        let added = add_to_file(file.to_vec(), kind, |_| Ok(counting())).unwrap();
+        let added = add_to_file(file, kind, |_| Ok(counting(0.0))).unwrap();
         let [old, new] = [file.to_vec(), added].map(|it| Reader::open(it.into(), kind).unwrap());
         assert_eq!(new.version(), old.version());
         assert!(
             new.sections()
-                .eq([(32, &golden[..])].into_iter().chain(old.sections()))
+                .eq([(33, &golden[..])].into_iter().chain(old.sections()))
         );
-        assert_eq!(Calibration::read(&old).unwrap().get(), None);
-        assert_eq!(Calibration::read(&new).unwrap().get(), Some(&counting()));
+        assert_eq!(Calibration::read(&old).unwrap(), None);
+        assert_eq!(Calibration::read(&new).unwrap(), Some(counting(0.0)));
+    }
+}
+
+/// The section of release 0.7.0 has the median 0 and the deviation 1 here. Its first rule stops at a
+/// confidence of 2, plus 3 for each deviation of remoteness up to 2.5.
+#[test]
+fn the_rules_of_earlier_releases_stop_where_they_did() {
+    let file = Reader::open(HNSW.into(), Kind::Hnsw).unwrap();
+    let file = file.with_first_section(Kind::Hnsw, 32, counting_bytes(62));
+    let file = Reader::open(file.unwrap().into(), Kind::Hnsw).unwrap();
+    let calibration = Calibration::read(&file).unwrap().unwrap();
+    let rule = calibration.rules[0][0];
+    for (remoteness, needed) in [(-4.0, 2.0), (1.0, 5.0), (2.5, 9.5), (40.0, 9.5)] {
+        let stops_at = |confidence| {
+            let traits = Traits([remoteness, 9.0, -9.0, 9.0, -9.0, 9.0]);
+            calibration.next(&rule, Evidence { confidence, traits }, 0, 99) == Next::Stop
+        };
+        assert!(stops_at(needed + 0.01) && !stops_at(needed - 0.01));
     }
 }
 
 #[test]
 fn impossible_numbers_are_refused() {
-    for deviation in [f32::NAN, 1e9] {
-        let forged = |file: &[u8], kind| {
-            Bytes::from(
-                add_to_file(file.to_vec(), kind, |_| {
-                    Ok(Calibration {
-                        deviation,
-                        ..counting()
-                    })
-                })
-                .unwrap(),
-            )
+    for first in [f32::NAN, 1e9] {
+        let forged = |file: &'static [u8], kind| {
+            Bytes::from(add_to_file(file, kind, |_| Ok(counting(first))).unwrap())
         };
-        assert_eq!(
-            HnswIndex::open(forged(HNSW, Kind::Hnsw))
-                .unwrap_err()
-                .section,
-            "calibration"
-        );
-        assert_eq!(
-            IvfIndex::open(forged(IVF, Kind::Ivf)).unwrap_err().section,
-            "calibration"
-        );
+        let of_graph = HnswIndex::open(forged(HNSW, Kind::Hnsw)).unwrap_err();
+        let of_lists = IvfIndex::open(forged(IVF, Kind::Ivf)).unwrap_err();
+        assert_eq!([of_graph.section, of_lists.section], ["calibration"; 2]);
     }
 }
 
 #[test]
 fn higher_targets_and_limits_take_wider_searches() {
     let width = |recall, limit| {
-        let rule = Calibration::cautious().rule(RecallTarget::new(recall, limit), limit);
+        let rule = Calibration::cautious().rule(recall, limit);
         rule.typical_width()
     };
     let by_recall = [0.1, 0.8, 0.97, 0.99, 0.9999, 1.0].map(|recall| width(recall, 10));
@@ -112,28 +120,7 @@ fn an_older_file_serves_and_gets_the_rules_that_a_new_one_has() {
     let file = build_hnsw(data, None, Metric::L2, params, cancel).unwrap();
     let old = HnswIndex::open(file.clone().into()).unwrap();
     let new = HnswIndex::open(calibrate_hnsw(file, data, cancel).unwrap().into()).unwrap();
-    assert!(old.needs_calibration() && !new.needs_calibration());
     assert!(distances_in(&old) > distances_in(&new));
-    old.calibrate(data, cancel).unwrap();
+    let old = old.calibrated(data, cancel).unwrap();
     assert_eq!(distances_in(&old), distances_in(&new));
-}
-
-#[test]
-fn less_effort_narrows_every_rule_but_that_of_an_explicit_scan() {
-    let rule = |recall, effort| {
-        let target = RecallTarget {
-            effort,
-            ..RecallTarget::new(recall, 10)
-        };
-        Calibration::cautious().rule(target, 10)
-    };
-    let (full, eighth) = (rule(0.99, 1.0), rule(0.99, 0.125));
-    assert_eq!(full.typical_width(), 8 * eighth.typical_width());
-    assert_eq!(full.first_step(), eighth.first_step() + step_of(8));
-    assert!(eighth.confidence < full.confidence - 1.0);
-    assert_eq!(rule(0.99, 1e-9).typical_width(), 1);
-    assert_eq!(
-        rule(RecallTarget::SCAN, 0.125),
-        rule(RecallTarget::SCAN, 1.0)
-    );
 }

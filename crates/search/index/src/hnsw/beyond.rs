@@ -60,7 +60,6 @@ impl Search<'_> {
         let stricter = |target: RecallTarget| RecallTarget {
             recall: 1.0 - (1.0 - target.recall) / strictness,
             limit: k,
-            ..target
         };
         let unbounded = Search {
             k,

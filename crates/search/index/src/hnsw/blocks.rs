@@ -2,8 +2,9 @@
 //!
 //! A walk that expands a node reads its block from start to end and gets an estimated distance to
 //! each neighbour. So it reads one place in memory per expanded node, not one per neighbour
-//! (SymphonyQG, arXiv:2411.12229). Blocks are [derived in memory](derived), or stored in a file of
-//! the [fast layout](super::layout).
+//! (SymphonyQG, arXiv:2411.12229). A file of the [fast layout](super::layout) stores its blocks. One of
+//! the derived layout stores only their [`back_links`]. Its blocks are [`derived`] in memory, or else each
+//! walk encodes them [`on_demand`].
 //!
 //! With `c` the vector of the node and `x` that of a neighbour, the code has the signs of the
 //! rotated `o = x - c`. The inner product of `o` and any vector `v` is estimated as `r * <b, v>`,
@@ -19,18 +20,27 @@
 //! The first term is the distance to the node. The next two do not depend on the query: they are the
 //! neighbour's addend. The last one is its factor times `<b, q - m>`.
 
+mod back_links;
 mod derived;
 mod encoder;
+mod on_demand;
 
-use std::{cell::Cell, sync::Arc};
+use std::{cell::Cell, slice::ChunksExact, sync::Arc};
 
 use holdfast_types::Metric;
 
+pub use self::derived::DerivedBytes;
+use self::on_demand::OnDemand;
 pub(super) use self::{
-    derived::Records,
+    back_links::NodeLists,
+    derived::{Records, bits_for as derived_bits},
     encoder::{Encoder, Scratch},
 };
-use super::write::{meta, tag};
+use super::{
+    index::{Codes, HnswIndex},
+    walk::Links,
+    write::{meta, tag},
+};
 use crate::{
     aligned::Aligned,
     error::DamagedIndex,
@@ -38,7 +48,6 @@ use crate::{
     kernel::{
         floats,
         lookup::{BITS_MAX, BITS_STEP, LookupQuery, ROWS, TAIL},
-        prefetch_line,
     },
     rotation::{PASSES, rotate},
 };
@@ -61,6 +70,50 @@ enum Place {
         words: Section<u32>,
     },
     Memory(Arc<Records>),
+    /// The blocks are nowhere, and follow from the file.
+    OnDemand(BackLinks),
+}
+
+/// What a file of the derived layout has in place of blocks.
+#[derive(Clone)]
+pub(super) struct BackLinks {
+    offsets: Section<u32>,
+    nodes: Section<u32>,
+    encoder: Encoder,
+}
+
+impl BackLinks {
+    /// The nodes in the block of `node`.
+    fn neighbours<'a>(
+        &'a self,
+        links: Links<'a>,
+        node: u32,
+    ) -> impl Iterator<Item = u32> + Clone + 'a {
+        let back_links = Links {
+            offsets: self.offsets.get(),
+            links: self.nodes.get(),
+        };
+        let all = links_in_block(links, node).iter();
+        all.chain(back_links.of(node as usize)).copied().take(ROWS)
+    }
+}
+
+/// The links of a node that fit into its one derived block. Those are the last, because the few links
+/// that a build adds beyond a block's size are the only ones to their nodes.
+#[inline(always)]
+pub(super) fn links_in_block(links: Links<'_>, node: u32) -> &[u32] {
+    let links = links.of(node as usize);
+    &links[links.len().saturating_sub(ROWS)..]
+}
+
+/// Reads the length to which queries are scaled.
+fn query_length(head: &Section<u32>) -> Result<f32, DamagedIndex> {
+    let length = f32::from_bits(head.get()[meta::QUERY_LENGTH]);
+    if !length.is_normal() || length < 0.0 {
+        let problem = format!("{length} is not a valid length");
+        return Err(head.damaged(meta::QUERY_LENGTH, problem));
+    }
+    Ok(length)
 }
 
 /// A query that is prepared for estimating distances from 1-bit codes.
@@ -90,13 +143,7 @@ impl NeighbourCodes {
                 format!("{bits} bits are not possible"),
             ));
         }
-        let query_length = f32::from_bits(word(meta::QUERY_LENGTH));
-        if !query_length.is_normal() || query_length < 0.0 {
-            return Err(head.damaged(
-                meta::QUERY_LENGTH,
-                format!("{query_length} is not a valid length"),
-            ));
-        }
+        let query_length = query_length(head)?;
         let signs = file.array::<f32>(tag::SIGNS, "signs", PASSES * bits)?;
         if let Some(at) = signs.get().iter().position(|x| x.abs() != 1.0) {
             return Err(signs.damaged(at, "neither +1 nor -1"));
@@ -122,6 +169,34 @@ impl NeighbourCodes {
         })
     }
 
+    /// Opens the back links of a file that has `len` nodes. `None` unless it has the derived layout.
+    pub(super) fn open_derived(
+        file: &Reader,
+        head: &Section<u32>,
+        len: usize,
+        encoder: impl FnOnce() -> Encoder,
+    ) -> Result<Option<Self>, DamagedIndex> {
+        const OFFSETS: &str = "back link offsets";
+        if file.place(tag::BACK_LINK_OFFSETS, OFFSETS).is_err() {
+            return Ok(None);
+        }
+        let offsets = file.array::<u32>(tag::BACK_LINK_OFFSETS, OFFSETS, len + 1)?;
+        let nodes = file.array_of_any_length::<u32>(tag::BACK_LINKS, "back links")?;
+        offsets.check_offsets(nodes.get().len())?;
+        nodes.check_below(len)?;
+        let encoder = encoder();
+        Ok(Some(Self {
+            bits: encoder.bits,
+            query_length: query_length(head)?,
+            signs: Arc::clone(&encoder.signs),
+            place: Place::OnDemand(BackLinks {
+                offsets,
+                nodes,
+                encoder,
+            }),
+        }))
+    }
+
     /// Prepares a query for estimates.
     pub(super) fn query(&self, query: &[f32], mean: &[f32], metric: Metric) -> EstimateQuery {
         let length = || Some(floats::dot(query, query).sqrt()).filter(|it| it.is_normal());
@@ -139,83 +214,114 @@ impl NeighbourCodes {
         }
     }
 
+    /// Whether the blocks are in the file.
+    pub(super) fn are_stored(&self) -> bool {
+        matches!(self.place, Place::File { .. })
+    }
+
+    /// The back links from which the blocks can be derived. `None` if the blocks exist.
+    pub(super) fn underived(&self) -> Option<&BackLinks> {
+        match &self.place {
+            Place::OnDemand(back_links) => Some(back_links),
+            Place::File { .. } | Place::Memory(_) => None,
+        }
+    }
+
     /// The records of the nodes, if the blocks were derived.
     pub(super) fn records(&self) -> Option<&Records> {
         match &self.place {
-            Place::File { .. } => None,
+            Place::File { .. } | Place::OnDemand(_) => None,
             Place::Memory(records) => Some(records),
         }
     }
 
-    pub(super) fn blocks(&self) -> Blocks<'_> {
+    /// The blocks of `index` for one walk.
+    pub(super) fn blocks<'a>(&'a self, index: &'a HnswIndex, codes: &'a Codes) -> Blocks<'a> {
         let stride = self.bits + TAIL;
-        match &self.place {
-            Place::File { offsets, words } => Blocks {
-                offsets: Some(offsets.get()),
+        let source = match &self.place {
+            Place::File { offsets, words } => Source::File {
+                offsets: offsets.get(),
                 words: words.get(),
-                stride,
-                pitch: stride,
             },
-            Place::Memory(records) => Blocks {
-                offsets: None,
+            Place::Memory(records) => Source::Records {
                 words: &records.words,
-                stride,
                 pitch: records.pitch,
             },
+            Place::OnDemand(back_links) => {
+                Source::OnDemand(Box::new(OnDemand::new(index, codes, back_links)))
+            }
+        };
+        Blocks {
+            source,
+            nodes: index.len(),
+            stride,
         }
     }
 }
 
-/// All blocks of an index, in the order of its nodes.
-#[derive(Clone, Copy)]
+/// The blocks of an index, as one walk reads them.
 pub(super) struct Blocks<'a> {
-    /// In a file, the blocks of node `i` are those from `offsets[i]` to `offsets[i + 1]`. In memory,
-    /// each node has one record, which ends with its only block.
-    offsets: Option<&'a [u32]>,
-    words: &'a [u32],
+    source: Source<'a>,
+    /// Number of nodes.
+    pub(super) nodes: usize,
     /// Size of a block, in 32-bit words.
-    pub(super) stride: usize,
-    /// Size of a record, or of a block in a file.
-    pitch: usize,
+    stride: usize,
+}
+
+enum Source<'a> {
+    /// The blocks of node `i` are those from `offsets[i]` to `offsets[i + 1]`.
+    File {
+        offsets: &'a [u32],
+        words: &'a [u32],
+    },
+    /// Each node has one record of `pitch` words, which ends with its only block.
+    Records {
+        words: &'a [u32],
+        pitch: usize,
+    },
+    OnDemand(Box<OnDemand<'a>>),
 }
 
 impl<'a> Blocks<'a> {
-    /// Number of nodes.
-    pub(super) fn nodes(&self) -> usize {
-        match self.offsets {
-            Some(offsets) => offsets.len() - 1,
-            None => self.words.len() / self.pitch,
-        }
-    }
-
     /// The blocks of a node.
     #[inline(always)]
-    pub(super) fn of(&self, node: u32) -> &'a [u32] {
-        &self.memory_of(node)[self.pitch - self.stride..]
+    pub(super) fn of(&mut self, node: u32) -> ChunksExact<'_, u32> {
+        let memory = self.memory_of(node);
+        let words = match &mut self.source {
+            Source::File { .. } => memory,
+            Source::Records { pitch, .. } => &memory[*pitch - self.stride..],
+            Source::OnDemand(encoder) => encoder.block_of(node),
+        };
+        words.chunks_exact(self.stride)
     }
 
-    /// The blocks of a node, with the rest of its record if it has one.
+    /// The memory that is worth prefetching for a node: its blocks, with the rest of its record if it
+    /// has one.
     #[inline(always)]
     pub(super) fn memory_of(&self, node: u32) -> &'a [u32] {
         let node = node as usize;
-        let (from, to) = match self.offsets {
-            Some(offsets) => (offsets[node] as usize, offsets[node + 1] as usize),
-            None => (node, node + 1),
-        };
-        &self.words[from * self.pitch..to * self.pitch]
+        match self.source {
+            Source::File { offsets, words } => {
+                let stride = self.stride;
+                &words[offsets[node] as usize * stride..offsets[node + 1] as usize * stride]
+            }
+            Source::Records { words, pitch } => &words[node * pitch..][..pitch],
+            Source::OnDemand(_) => &[],
+        }
     }
 
     /// Whether [`Self::memory_of`] includes the node's own 8-bit codes.
     #[inline(always)]
     pub(super) fn has_records(&self) -> bool {
-        self.offsets.is_none()
+        matches!(self.source, Source::Records { .. })
     }
 
-    /// Prefetches what tells where the blocks of a node are.
+    /// The offsets that tell where the blocks of each node are. Empty unless they are in a file.
     #[inline(always)]
-    pub(super) fn prefetch_offset(&self, node: u32) {
-        if let Some(offsets) = self.offsets {
-            prefetch_line(&offsets[node as usize]);
+    pub(super) fn offsets(&self) -> &'a [u32] {
+        match self.source {
+            Source::File { offsets, .. } => offsets,
+            Source::Records { .. } | Source::OnDemand(_) => &[],
         }
     }
 }

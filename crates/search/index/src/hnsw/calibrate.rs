@@ -1,12 +1,16 @@
 //! Calibrates a graph: compares each step of the walks for sample queries with their exact answers.
 
-use std::{cell::Cell, ops::RangeInclusive};
+use std::{cell::Cell, ops::RangeInclusive, sync::Arc};
+
+use bytes::Bytes;
 
 use super::{
     blind_spots::BlindSpots,
     distances::CodeDistances,
     evidence::Judge,
     index::HnswIndex,
+    layout::{open_built, with_back_links},
+    target::HnswEffort,
     tuning::{RowDistances, Without},
     walk::{Candidate, NodeDistance},
     widening::Widening,
@@ -14,30 +18,29 @@ use super::{
 use crate::{
     allow::AllowedRows,
     calibration::{
-        self, Calibration, JUDGED, Observed, ROWS_MIN, Sample, Samples, Trace, step_of, width_at,
+        self, Calibration, JUDGED, LIMITS, Observed, ROWS_MIN, RecallTarget, Sample, Samples,
+        Trace, step_of, width_at,
     },
     error::BuildError,
     file::Kind,
-    flat_search_batch,
-    method::WIDTH_MAX,
+    method::{BeamWidth, SearchShape, WIDTH_MAX},
     rows::{FloatRows, float_query},
     search::{Cancel, Cancelled, DistanceRange, Neighbor, SearchMethod},
+    sign_scan::SignCodes,
     vectors::VectorData,
 };
 
 /// Maximum number of sample queries. More would hardly change the rules.
-const SAMPLES_MAX: usize = 1_024;
-/// The work budget of a calibration, in full code scans per unit of `efConstruction`. It keeps
-/// calibration below a tenth of the build time.
-const SCANS_PER_EF: f32 = 1.25;
-/// The cost of a query's exact answer within a batch, as a fraction of a code scan.
-const EXACT_COST: f32 = 0.3;
-/// Below this dimension, [`EXACT_COST`] shrinks in proportion: exact answers get cheaper, and scans
-/// do not.
-const EXACT_COST_DIM: f32 = 384.0;
-/// The work that the budget counts for a slot of a beam, in rows of a code scan. A sample's walk ends
-/// when it has done the work of one scan.
-const WORK_PER_SLOT: usize = 36;
+const SAMPLES_MAX: usize = 40 * Samples::BATCH;
+/// Minimum number of sample queries.
+const SAMPLES_MIN: usize = 4 * Samples::BATCH;
+/// The work budget of a calibration for each row and each unit of `efConstruction`, in the nanoseconds
+/// of [`crate::method`]. It keeps calibration below a tenth of the build time.
+const NANOS_PER_ROW_AND_EF: u64 = 110;
+/// A sample's walk ends at a beam that has one slot for this many rows.
+const ROWS_PER_SLOT: usize = 36;
+/// A sample's walk ends earlier if a search would scan instead, but not below this width.
+const LAST_WIDTH_MIN: usize = 512;
 /// Exact answers have this many more rows than the limit, because codes order the last ones differently.
 const SPARE_HITS: usize = 6;
 
@@ -45,10 +48,7 @@ const SPARE_HITS: usize = 6;
 /// calibration added.
 ///
 /// # Errors
-/// [`BuildError::Cancelled`].
-///
-/// # Panics
-/// If `data` does not fit the index ([`HnswIndex::fits`]).
+/// [`BuildError::Column`] if the vectors are not those of the index; [`BuildError::Cancelled`].
 pub fn calibrate_hnsw(
     file: Vec<u8>,
     data: &VectorData<'_>,
@@ -58,32 +58,48 @@ pub fn calibrate_hnsw(
         return Ok(file);
     }
     calibration::add_to_file(file, Kind::Hnsw, |bytes| {
-        let index = HnswIndex::open(bytes).map_err(|e| calibration::unreadable(&e))?;
-        Ok(measure(&index, data, cancel)?)
+        Ok(measure(&open_built(bytes, data)?, data, cancel)?)
     })
 }
 
-impl HnswIndex {
-    /// Whether the index still needs [`Self::calibrate`]. Until then, searches with a recall target
-    /// use conservative rules.
-    #[must_use]
-    pub fn needs_calibration(&self) -> bool {
-        self.calibration.get().is_none() && self.len() >= ROWS_MIN
+/// Like [`calibrate_hnsw`], and changes a compact graph to the derived layout if blocks can guide its
+/// walks. [`HnswIndex::layout`] tells which layout the file has.
+///
+/// Runs on the current rayon pool.
+///
+/// # Errors
+/// As [`calibrate_hnsw`].
+pub fn lay_out_derived_and_calibrate(
+    file: Vec<u8>,
+    data: &VectorData<'_>,
+    cancel: &Cancel,
+) -> Result<Vec<u8>, BuildError> {
+    let compact = Bytes::from(file);
+    if let Some(file) = with_back_links(&compact, data, cancel)?.map(Bytes::from)
+        && let Some(index) = open_built(file.clone(), data)?.with_derived_blocks(cancel)?
+        && index.tuning(data, &drop).blocks_serve
+    {
+        let calibrate = move |_| Ok(measure(&index, data, cancel)?);
+        return calibration::add_to_file(file, Kind::Hnsw, calibrate);
     }
+    calibrate_hnsw(compact.into(), data, cancel)
+}
 
-    /// Calibrates an index whose file has no calibration. Searches may go on meanwhile.
+impl HnswIndex {
+    /// The same index with a calibration, if its file is from a release that stored none. The result
+    /// depends only on the file and on `data`. Without it, searches with a recall target use
+    /// conservative rules.
     ///
     /// # Errors
     /// [`Cancelled`] soon after `cancel` is set.
     ///
     /// # Panics
     /// If `data` does not fit the index ([`Self::fits`]).
-    pub fn calibrate(&self, data: &VectorData<'_>, cancel: &Cancel) -> Result<(), Cancelled> {
-        if self.needs_calibration() {
-            let measured = measure(self, data, cancel)?;
-            self.calibration.get_or_init(|| measured);
+    pub fn calibrated(mut self, data: &VectorData<'_>, cancel: &Cancel) -> Result<Self, Cancelled> {
+        if self.calibration.is_none() && self.len() >= ROWS_MIN {
+            self.calibration = Some(Arc::new(measure(&self, data, cancel)?));
         }
-        Ok(())
+        Ok(self)
     }
 }
 
@@ -93,52 +109,48 @@ fn measure(
     cancel: &Cancel,
 ) -> Result<Calibration, Cancelled> {
     assert!(index.fits(data), "the vectors are not those of the index");
-    let Some((mut samples, rows)) = Samples::of(data).zip(FloatRows::new(*data, index.metric()))
-    else {
+    let samples = Samples::of(data).filter(|_| data.len() >= ROWS_MIN);
+    let Some((samples, rows)) = samples.zip(FloatRows::new(*data, index.metric())) else {
         return Ok(Calibration::cautious());
     };
+    let blind_spots = index.blind_spots(data, &drop);
+    index.tuning(data, &drop);
+    let scan_for = |k| HnswEffort::Recall(RecallTarget::new(RecallTarget::SCAN, k));
+    let shape_for = |k| index.shape(k, k, scan_for(k), None);
+    let largest = shape_for(LIMITS[LIMITS.len() - 1]);
+    let method = largest.walk();
+    let last_width = (largest.width_max(method).max(LAST_WIDTH_MIN))
+        .min(index.len() / ROWS_PER_SLOT)
+        .min(WIDTH_MAX);
     let walks = Walks {
         index,
         rows,
-        blind_spots: index.blind_spots(data, &drop),
-        method: if index.neighbours().is_some() && index.tuning(data, &drop).blocks_serve {
-            SearchMethod::RankedWalk
-        } else {
-            SearchMethod::CodeWalk
-        },
-        steps: step_of(JUDGED)..=step_of((index.len() / WORK_PER_SLOT).min(WIDTH_MAX)),
+        blind_spots,
+        method,
+        steps: step_of(JUDGED)..=step_of(last_width),
         cancel,
     };
-    let mut scans_left = SCANS_PER_EF * index.ef_construction as f32;
-    let exact_cost = EXACT_COST * (index.dim() as f32 / EXACT_COST_DIM).min(1.0);
+    // The 1-bit codes for the exact answers are freed afterwards.
+    let scanned = index.clone().with_sign_codes(SignCodes::default());
+    let budget = NANOS_PER_ROW_AND_EF * index.len() as u64 * u64::from(index.ef_construction);
+    let mut spent = 0;
     let mut traces = Vec::new();
-    let batch_size = 2 * Samples::BATCH;
-    for _ in 0..SAMPLES_MAX / batch_size {
-        let mut batch: Vec<Sample> = samples.by_ref().take(batch_size).collect();
-        batch.sort_by_key(|sample| sample.limit);
-        let mut scans = 0.0;
-        for alike in batch.chunk_by(|a, b| a.limit == b.limit) {
-            let queries: Vec<_> = alike.iter().map(|sample| sample.query.clone()).collect();
-            let k = alike[0].limit + SPARE_HITS;
-            let all = &DistanceRange::ALL;
-            let exact = flat_search_batch(
-                data,
-                &queries,
-                index.metric(),
-                AllowedRows::All,
-                k,
-                all,
-                cancel,
-            )?;
-            for (sample, exact) in alike.iter().zip(exact) {
-                let width = walks.trace(sample, &exact, &mut traces)?;
-                scans += exact_cost + ((width + k) * WORK_PER_SLOT) as f32 / index.len() as f32;
-            }
-        }
-        scans_left -= scans;
-        if scans_left < scans / 2.0 {
+    for (at, sample) in samples.take(SAMPLES_MAX).enumerate() {
+        if spent > budget && at >= SAMPLES_MIN && at.is_multiple_of(Samples::BATCH) {
             break;
         }
+        let k = sample.limit + SPARE_HITS;
+        let all = (&DistanceRange::ALL, None);
+        let (query, allow) = (&sample.query, AllowedRows::All);
+        let found =
+            scanned.search_reading_ahead(data, query, k, scan_for(k), allow, all, cancel)?;
+        scanned.signs.derive(data, index.metric(), cancel)?;
+        let width = BeamWidth::Expected(walks.trace(&sample, &found.0, &mut traces)?);
+        let shape = SearchShape {
+            width,
+            ..shape_for(k)
+        };
+        spent += shape.scan().nanos + shape.by(method).nanos;
     }
     Ok(Calibration::fit(&traces, walks.steps, true))
 }

@@ -2,21 +2,25 @@
 //!
 //! A hit is missed if no node of the beam links to it. That is less likely the more links there are
 //! between the found hits and the beam. This count says nothing about other parts of the graph,
-//! which matter if the query is farther from its hits than they are from their neighbours.
+//! which matter if the query is unlike the rows. Its [`Traits`] tell whether it is.
 
 use holdfast_types::Metric;
 
 use super::{
+    blocks::links_in_block,
     index::{Codes, HnswIndex},
+    layout::HnswLayout,
     walk::Candidate,
 };
 use crate::{
-    calibration::{Evidence, JUDGED},
+    calibration::{Evidence, JUDGED, Neighbourhood, Traits},
     kernel::{floats, prefetch, with_wide_vectors},
 };
 
 /// Number of a node's links whose length is measured.
 const LINKS_MEASURED: usize = 3;
+/// Number of rows whose directions are averaged.
+const CENTRE_ROWS: usize = 1_024;
 /// The links of at most this many hits are counted.
 const HITS_COUNTED: usize = 32;
 /// Words per node in the hashed bit set of a beam's nodes. The false positive rate is 1 in 256.
@@ -26,22 +30,38 @@ const WORDS_PER_NODE: usize = 4;
 pub(super) struct Judge<'a> {
     index: &'a HnswIndex,
     query_length: f32,
+    /// The squared distance from the query to the centre of the rows.
+    from_centre: f32,
     /// The hits so far, unless the index has records, which say the same.
     measured: Vec<(u32, Surroundings)>,
     in_beam: Vec<u64>,
     width: usize,
-    remoteness: f32,
+    traits: Traits,
 }
 
 impl<'a> Judge<'a> {
     pub(super) fn new(index: &'a HnswIndex, query: &[f32]) -> Self {
+        let query_length = floats::dot(query, query).sqrt();
+        let (centre, scale) = match index.codes() {
+            None => (&[][..], 1.0),
+            // With inner products, only the direction of a query counts.
+            Some(codes) if index.metric() == Metric::Ip => {
+                let mean = || mean_direction(index, codes);
+                (
+                    &index.mean_direction.get_or_init(mean)[..],
+                    query_length.recip(),
+                )
+            }
+            Some(codes) => (codes.mean.get(), 1.0),
+        };
         Self {
             index,
-            query_length: floats::dot(query, query).sqrt(),
+            query_length,
+            from_centre: floats::sum_of(query, centre, |x, mean| (scale * x - mean).powi(2)),
             measured: Vec::new(),
             in_beam: Vec::new(),
             width: 1,
-            remoteness: 1.0,
+            traits: Traits::default(),
         }
     }
 
@@ -58,8 +78,7 @@ impl<'a> Judge<'a> {
             let (word, bit) = self.place(candidate.node);
             self.in_beam[word] |= bit;
         }
-        // The distance to copies of the query may round to zero, so keep the ratio positive.
-        self.remoteness = self.remoteness(nearest).max(1e-3);
+        self.traits = self.traits(nearest);
     }
 
     /// The evidence for the first `limit` of `hits`, which are in the last beam.
@@ -76,7 +95,7 @@ impl<'a> Judge<'a> {
                 inside += u32::from(self.in_beam[word] & bit != 0);
             }
         }
-        Evidence::new(self.width, inside as f32 / count as f32, self.remoteness)
+        Evidence::new(self.width, inside as f32 / count as f32, self.traits)
     }
 
     #[inline(always)]
@@ -89,6 +108,9 @@ impl<'a> Judge<'a> {
     fn links(&self, node: u32) -> &'a [u32] {
         match self.index.records() {
             Some(records) => records.links(node),
+            None if self.index.layout() == HnswLayout::Derived => {
+                links_in_block(self.index.base(), node)
+            }
             None => self.index.base().of(node as usize),
         }
     }
@@ -108,18 +130,20 @@ impl<'a> Judge<'a> {
         self.measured.extend(new[..count].iter().map(measure));
     }
 
-    /// The squared distances of `hits` from the query, divided by those from their neighbours; for inner
-    /// products, those between their directions. Without codes all queries count as equally remote.
-    fn remoteness(&mut self, hits: &[Candidate]) -> f32 {
+    /// The traits of a query with these nearest rows. Without codes, all queries have the same.
+    fn traits(&mut self, hits: &[Candidate]) -> Traits {
         let Some(codes) = self.index.codes() else {
-            return f32::NAN;
+            return Traits::default();
         };
         let records = self.index.records();
         if records.is_none() {
             self.measure(hits, codes);
         }
-        let mut from_query = 0.0;
+        let metric = self.index.metric();
+        let mut squares = [0.0; JUDGED];
+        let mut count = 0;
         let mut from_links = 0.0;
+        let mut from_centre = 0.0;
         for &Candidate { distance, node } in hits {
             let measured = || self.measured.iter().find(|it| it.0 == node).map(|it| it.1);
             let known = records.map(|it| it.surroundings(node)).or_else(measured);
@@ -127,7 +151,8 @@ impl<'a> Judge<'a> {
                 continue;
             };
             from_links += surroundings.link_square;
-            from_query += match self.index.metric() {
+            from_centre += surroundings.code_square;
+            squares[count] = match metric {
                 Metric::L2 => distance,
                 Metric::Cosine => 2.0 + 2.0 * distance,
                 _ => {
@@ -135,18 +160,47 @@ impl<'a> Judge<'a> {
                     2.0 + 2.0 * distance / (self.query_length * length)
                 }
             };
+            count += 1;
         }
-        from_query / from_links
+        let squares = &mut squares[..count];
+        squares.sort_unstable_by(f32::total_cmp);
+        let hits_from_centre = from_centre / count as f32 * codes.scale * codes.scale;
+        Traits::of(&Neighbourhood {
+            hits: squares,
+            from_centre: self.from_centre,
+            hits_from_centre: if metric == Metric::Ip {
+                f32::NAN
+            } else {
+                hits_from_centre
+            },
+            // The distance to copies of the query may round to zero, so keep the ratio positive.
+            remoteness: (squares.iter().sum::<f32>() / from_links).max(1e-3),
+        })
     }
 }
 
-/// What the remoteness of a query needs to know about one of its hits.
+/// The mean of the directions of some rows. It stands in for the mean, which codes for inner products lack.
+fn mean_direction(index: &HnswIndex, codes: &Codes) -> Vec<f32> {
+    let nodes = (0..index.len() as u32).step_by(index.len().div_ceil(CENTRE_ROWS).max(1));
+    let count = nodes.len() as f32;
+    let mut mean = vec![0.0; index.dim()];
+    for own in nodes.map(|node| codes.of(node)) {
+        let weight = (count * dot(own, own).sqrt().max(1.0)).recip();
+        for (mean, code) in mean.iter_mut().zip(own) {
+            *mean += weight * f32::from((code ^ 0x80).cast_signed());
+        }
+    }
+    mean
+}
+
+/// What the traits of a query need to know about one of its hits.
 #[derive(Clone, Copy)]
 pub(super) struct Surroundings {
     /// The mean squared distance from the node to its neighbours; for inner products, that between
     /// their directions.
     pub(super) link_square: f32,
-    /// The squared length of the node's codes. Only for inner products.
+    /// The squared length of the node's codes. Except for inner products, that is its squared distance
+    /// from the centre, in steps of a code.
     pub(super) code_square: f32,
 }
 
@@ -157,15 +211,15 @@ impl Surroundings {
             || {
                 let own = codes.of(node);
                 let is_inner_product = index.metric() == Metric::Ip;
-                let code_square = if is_inner_product { dot(own, own) } else { 0.0 };
+                let code_square = dot(own, own);
                 let mut sum = 0.0;
                 for to in measured_links(index.base().of(node as usize)) {
-                    let other = codes.of(to);
                     sum += if is_inner_product {
+                        let other = codes.of(to);
                         let lengths = (code_square * dot(other, other)).sqrt().max(1.0);
                         2.0 - 2.0 * dot(own, other) / lengths
                     } else {
-                        squared_distance(own, other) * codes.scale * codes.scale
+                        codes.squared_distance(node, to) as f32 * codes.scale * codes.scale
                     };
                 }
                 Self {
@@ -182,17 +236,6 @@ impl Surroundings {
 fn measured_links(links: &[u32]) -> impl Iterator<Item = u32> {
     let position = |i| (2 * i + 1) * links.len() / (2 * LINKS_MEASURED);
     (0..LINKS_MEASURED).filter_map(move |i| links.get(position(i)).copied())
-}
-
-/// The squared distance between two rows of stored codes.
-#[inline(always)]
-fn squared_distance(a: &[u8], b: &[u8]) -> f32 {
-    let mut sum = 0_i32;
-    for (&a, &b) in a.iter().zip(b) {
-        let difference = i32::from(i16::from(a).wrapping_sub(i16::from(b)));
-        sum = sum.wrapping_add(difference.wrapping_mul(difference));
-    }
-    sum.cast_unsigned() as f32
 }
 
 /// The inner product of two rows of stored codes.

@@ -11,7 +11,7 @@ use super::{
 use crate::{
     kernel::{
         lookup::{Bounds, ROWS},
-        ones, prefetch,
+        ones, prefetch, prefetch_line,
     },
     search::{Cancel, Cancelled},
 };
@@ -21,7 +21,7 @@ use crate::{
 ///
 /// A node's own distance is computed when it is expanded. All other distances are estimates.
 pub(super) fn walk_blocks<D: NodeDistance>(
-    blocks: Blocks<'_>,
+    mut blocks: Blocks<'_>,
     start: u32,
     mut frontier: PassingPool<impl Fn(u32) -> bool, impl Fn(u32)>,
     budget: usize,
@@ -29,7 +29,8 @@ pub(super) fn walk_blocks<D: NodeDistance>(
     distance: &D,
     cancel: &Cancel,
 ) -> Result<Option<Vec<Candidate>>, Cancelled> {
-    let mut visited = Visited::take(blocks.nodes());
+    let mut visited = Visited::take(blocks.nodes);
+    let offsets = blocks.offsets();
     let mut found: Vec<Candidate> = Vec::with_capacity(64);
     let mut estimates = [0.0; ROWS];
     visited.insert(start);
@@ -45,8 +46,10 @@ pub(super) fn walk_blocks<D: NodeDistance>(
         }
         chosen = frontier.choose();
         if let Some(next) = chosen {
-            distance.prefetch(next);
-            prefetch(blocks.of(next));
+            if !blocks.has_records() {
+                distance.prefetch(next);
+            }
+            prefetch(blocks.memory_of(next));
         }
         let own = distance.distance(node);
         if frontier.wants(node) {
@@ -55,18 +58,20 @@ pub(super) fn walk_blocks<D: NodeDistance>(
                 node,
             });
         }
-        for block in blocks.of(node).chunks_exact(blocks.stride) {
+        for block in blocks.of(node) {
             let bounds = Bounds {
                 base: own * query.scale,
                 below: frontier.farthest(),
             };
             let nearer = query.lookup.estimate(block, bounds, &mut estimates);
             query.estimates.update(|count| count + ROWS as u64);
-            let nodes = &block[blocks.stride - ROWS..];
+            let nodes = &block[block.len() - ROWS..];
             for i in ones(visited.unvisited(nodes, nearer)) {
                 let distance = estimates[i];
                 let node = nodes[i];
-                blocks.prefetch_offset(node);
+                if let Some(offset) = offsets.get(node as usize) {
+                    prefetch_line(offset);
+                }
                 frontier.insert(Candidate { distance, node }, &mut visited);
             }
         }

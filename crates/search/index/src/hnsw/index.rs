@@ -12,10 +12,9 @@ use std::{
 use bytes::Bytes;
 use holdfast_types::{Metric, VectorType};
 
-pub use self::deriving::DerivedBytes;
 use super::{
     blind_spots::BlindSpots,
-    blocks::{NeighbourCodes, Records},
+    blocks::{Encoder, NeighbourCodes, Records, derived_bits},
     checks::{check_levels, check_permutation},
     layout::HnswLayout,
     search::Search,
@@ -56,8 +55,10 @@ pub struct HnswIndex {
     /// The blind spots and search tuning, computed by [`Self::prepare`] or by the first search.
     blind_spots: Arc<OnceLock<BlindSpots>>,
     tuning: Arc<OnceLock<Tuning>>,
-    /// The rules for recall targets, read from the file or computed by [`Self::calibrate`].
-    pub(super) calibration: Arc<OnceLock<Calibration>>,
+    /// The centre of the rows if the metric is IP. Computed by the first search that needs it.
+    pub(super) mean_direction: Arc<OnceLock<Vec<f32>>>,
+    /// The rules for recall targets, read from the file or computed by [`Self::calibrated`].
+    pub(super) calibration: Option<Arc<Calibration>>,
     pub(super) ef_construction: u32,
     rows: Option<Section<u32>>,
     offsets: Section<u32>,
@@ -68,8 +69,8 @@ pub struct HnswIndex {
     level_offsets: Section<u32>,
     level_links: Section<u32>,
     codes: Option<Codes>,
-    /// The 1-bit codes of each node's neighbours, from the fast layout or from
-    /// [`Self::with_derived_blocks`]. An index that has them has 8-bit codes too.
+    /// The 1-bit codes of each node's neighbours, unless the layout is compact. An index that has them
+    /// has 8-bit codes too.
     neighbours: Option<NeighbourCodes>,
     file_bytes: usize,
     forced: Option<Forced>,
@@ -101,6 +102,17 @@ impl Codes {
     #[inline(always)]
     pub(super) fn of(&self, node: u32) -> &[u8] {
         &self.codes.get()[node as usize * self.stride..][..self.stride]
+    }
+
+    /// The squared distance between the codes of two nodes, in steps of a code.
+    #[inline(always)]
+    pub(super) fn squared_distance(&self, a: u32, b: u32) -> u32 {
+        let mut sum = 0_i32;
+        for (&a, &b) in self.of(a).iter().zip(self.of(b)) {
+            let difference = i32::from(i16::from(a).wrapping_sub(i16::from(b)));
+            sum = sum.wrapping_add(difference.wrapping_mul(difference));
+        }
+        sum.cast_unsigned()
     }
 }
 
@@ -204,12 +216,13 @@ impl HnswIndex {
                 return Err(head.damaged(meta::CODED, format!("the flag is {other}, not 0 or 1")));
             }
         };
-        let neighbours = match file.version() {
-            1 => None,
-            _ if codes.is_none() => {
-                return Err(head.damaged(meta::CODED, "the fast layout needs codes"));
-            }
-            _ => Some(NeighbourCodes::open(&file, &head, len)?),
+        let neighbours = match (file.version(), &codes) {
+            (1, None) => None,
+            (1, Some(codes)) => NeighbourCodes::open_derived(&file, &head, len, || {
+                Encoder::new(metric, dim, derived_bits(dim), codes)
+            })?,
+            (_, None) => return Err(head.damaged(meta::CODED, "the fast layout needs codes")),
+            (_, Some(_)) => Some(NeighbourCodes::open(&file, &head, len)?),
         };
         Ok(Self {
             metric,
@@ -222,7 +235,8 @@ impl HnswIndex {
             signs: SignCodes::default(),
             blind_spots: Arc::default(),
             tuning: Arc::default(),
-            calibration: Arc::new(Calibration::read(&file)?),
+            mean_direction: Arc::default(),
+            calibration: Calibration::read(&file)?.map(Arc::new),
             ef_construction: word(meta::EF_CONSTRUCTION),
             rows,
             offsets,
@@ -289,7 +303,11 @@ impl HnswIndex {
     /// How the graph is laid out in its file.
     #[must_use]
     pub fn layout(&self) -> HnswLayout {
-        HnswLayout::of(self.neighbours.is_some() && self.records().is_none())
+        match &self.neighbours {
+            None => HnswLayout::Compact,
+            Some(blocks) if blocks.are_stored() => HnswLayout::Fast,
+            Some(_) => HnswLayout::Derived,
+        }
     }
 
     /// Whether `data` has the same row count, type and dimension as the indexed vectors.
@@ -466,7 +484,7 @@ impl HnswIndex {
             Wanted::Hits(within, read_ahead) => (within, read_ahead),
             Wanted::Estimates(_) | Wanted::Beam => (&DistanceRange::ALL, None),
         };
-        let (ef, target) = match tuning.effort_for(query, self.equivalent_effort(effort)) {
+        let (ef, target) = match tuning.effort_for(query, effort) {
             HnswEffort::Beam(ef) => (tuning.width(k, ef), None),
             HnswEffort::Recall(target) if within.from == Bound::Unbounded => (k, Some(target)),
             HnswEffort::Recall(target) => {

@@ -52,7 +52,7 @@ pub(super) struct RankedWalk<'a, D> {
     /// Number of nodes that have been expanded.
     expanded: usize,
     /// The nodes of each block so far, and the [keys](key_of) of their estimates.
-    estimated: Vec<(&'a [u32; ROWS], [i32; ROWS])>,
+    estimated: Vec<([u32; ROWS], [i32; ROWS])>,
     /// The smallest key of each block in the upper half, and the block's number in the lower one.
     nearest: BinaryHeap<Reverse<i64>>,
 }
@@ -63,6 +63,18 @@ fn key_of(estimate: f32, slot: usize) -> i32 {
     let bits = estimate.to_bits().cast_signed();
     let ordered = bits ^ (bits >> 31 & i32::MAX);
     ordered & !(ROWS as i32 - 1) | slot as i32
+}
+
+/// The keys of a block's slots. Those of visited nodes count as taken.
+#[inline(always)]
+fn keys_of(nodes: &[u32; ROWS], estimates: &[f32; ROWS], visited: &Visited) -> [i32; ROWS] {
+    let visited = visited.contained(nodes);
+    let mut keys = [0; ROWS];
+    for slot in 0..ROWS {
+        let key = key_of(estimates[slot], slot);
+        keys[slot] = if visited[slot] == 0 { key } else { TAKEN };
+    }
+    keys
 }
 
 /// The entry of a block in [`RankedWalk::nearest`].
@@ -79,7 +91,7 @@ impl<'a, D: NodeDistance> RankedWalk<'a, D> {
         query: EstimateQuery,
         distance: &'a D,
     ) -> Self {
-        let mut visited = Visited::take(blocks.nodes());
+        let mut visited = Visited::take(blocks.nodes);
         visited.insert(start);
         let mut waiting = VecDeque::with_capacity(8);
         waiting.push_back(start);
@@ -110,7 +122,6 @@ impl<'a, D: NodeDistance> RankedWalk<'a, D> {
 
     #[inline(always)]
     fn expand_all(&mut self, beam: &mut Beam, cancel: &Cancel) -> Result<(), Cancelled> {
-        let blocks = self.blocks;
         let nodes_max = APPROACH_NODES + NODES_PER_SLOT * beam.pool.width();
         let mut estimates = [0.0; ROWS];
         loop {
@@ -122,11 +133,11 @@ impl<'a, D: NodeDistance> RankedWalk<'a, D> {
                 && let Some(node) = self.choose(key_of(cutoff, 0))
             {
                 self.waiting.push_back(node);
-                if !blocks.has_records() {
+                if !self.blocks.has_records() {
                     self.distance.prefetch(node);
                 }
                 prefetch(unfetched);
-                let memory = blocks.memory_of(node);
+                let memory = self.blocks.memory_of(node);
                 let (first, rest) = memory.split_at(FIRST_WORDS.min(memory.len()));
                 prefetch(first);
                 unfetched = rest;
@@ -137,7 +148,7 @@ impl<'a, D: NodeDistance> RankedWalk<'a, D> {
             self.expanded += 1;
             let distance = self.distance.distance(node);
             beam.offer(Candidate { distance, node });
-            for block in blocks.of(node).chunks_exact(blocks.stride) {
+            for block in self.blocks.of(node) {
                 let bounds = Bounds {
                     base: distance * self.query.scale,
                     below: cutoff,
@@ -145,23 +156,11 @@ impl<'a, D: NodeDistance> RankedWalk<'a, D> {
                 self.query.lookup.estimate(block, bounds, &mut estimates);
                 prefetch(std::mem::take(&mut unfetched));
                 let nodes = block.last_chunk().expect("a block ends with its nodes");
-                let keys = self.keys_of(nodes, &estimates);
+                let keys = keys_of(nodes, &estimates, &self.visited);
                 self.nearest.push(entry_of(&keys, self.estimated.len()));
-                self.estimated.push((nodes, keys));
+                self.estimated.push((*nodes, keys));
             }
         }
-    }
-
-    /// The keys of a block's slots. Those of visited nodes count as taken.
-    #[inline(always)]
-    fn keys_of(&self, nodes: &[u32; ROWS], estimates: &[f32; ROWS]) -> [i32; ROWS] {
-        let visited = self.visited.contained(nodes);
-        let mut keys = [0; ROWS];
-        for slot in 0..ROWS {
-            let key = key_of(estimates[slot], slot);
-            keys[slot] = if visited[slot] == 0 { key } else { TAKEN };
-        }
-        keys
     }
 
     /// Takes the node with the smallest estimate, if its key is below `cutoff`.

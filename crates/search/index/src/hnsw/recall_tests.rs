@@ -8,7 +8,7 @@ use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use crate::{
     AllowedRows, Cancel, DistanceRange, Forced, HnswIndex, HnswParams, QueryVector, SearchMethod,
-    VectorData, build_hnsw, flat_search, lay_out_fast,
+    VectorData, build_hnsw, flat_search, lay_out_derived_and_calibrate, lay_out_fast,
 };
 
 const METRICS: [Metric; 3] = [Metric::L2, Metric::Ip, Metric::Cosine];
@@ -35,9 +35,13 @@ fn check(data: VectorData<'_>, queries: impl Iterator<Item = QueryVector>, k: us
     for metric in METRICS {
         let compact = build_hnsw(&data, None, metric, HnswParams::nearest(12, 64), cancel).unwrap();
         let fast = lay_out_fast(compact.clone(), &data, cancel).unwrap();
-        let [compact, fast] = [compact, fast].map(|file| HnswIndex::open(file.into()).unwrap());
-        let derived = compact.with_derived_blocks(&data, cancel).unwrap();
-        let derived = derived.unwrap_or_else(|| compact.clone());
+        let derived = lay_out_derived_and_calibrate(compact.clone(), &data, cancel).unwrap();
+        let [compact, fast, derived] =
+            [compact, fast, derived].map(|file| HnswIndex::open(file.into()).unwrap());
+        let derived = derived
+            .with_derived_blocks(cancel)
+            .unwrap()
+            .unwrap_or(derived);
         let indexes = [compact, fast, derived].map(|index| index.forced(Forced::Walk));
         let what = format!("{} x {} by {metric}", data.data_type(), data.dim());
         let mut found = [0; 3];

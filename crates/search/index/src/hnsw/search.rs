@@ -225,8 +225,8 @@ impl Search<'_> {
             (method, index.neighbours(), index.codes(), self.allow)
         {
             let query = neighbours.query(query, codes.mean.get(), index.metric());
-            let found =
-                self.filtered_block_walk(shape, bits, neighbours.blocks(), &query, distance)?;
+            let blocks = neighbours.blocks(index, codes);
+            let found = self.filtered_block_walk(shape, bits, blocks, &query, distance)?;
             self.distances.update(|count| count + query.estimates.get());
             return Ok(found);
         }

@@ -19,11 +19,6 @@ use crate::{
 /// Minimum beam width in a range with a lower bound. Such a search may be a page of an iterator,
 /// and no later page returns the rows that it misses.
 const RANGE_WIDTH_MIN: usize = 64;
-/// The least share of its effort that a walk spends, however far its beam is beyond the bound. A beam
-/// is also far if the walk has not arrived at the query yet.
-const FAR_EFFORT: f32 = 0.25;
-/// How fast the logarithm of the effort falls with the gap between the bound and the beam.
-const EFFORT_PER_GAP: f32 = 2.0;
 
 /// How far a search in a graph goes.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -49,14 +44,18 @@ impl HnswIndex {
 
     /// The step with which such a walk begins, and the one whose width matches its mean cost.
     fn steps(&self, target: RecallTarget, wanted: usize, allowed: usize) -> (usize, usize) {
-        let rule = self.rules().rule(target, self.depth(target.limit, allowed));
+        let depth = self.depth(target.limit, allowed);
+        let rule = self.rules().rule(target.recall, depth);
         let least = step_of(self.depth(wanted, allowed).max(JUDGED));
         (least.max(rule.first_step()), step_of(rule.typical_width()))
     }
 
     /// The beam width for a target in a range with a lower bound, where walks can't judge their hits.
     pub(super) fn width_in_range(&self, target: RecallTarget) -> usize {
-        let typical = self.rules().rule(target, target.limit).typical_width();
+        let typical = self
+            .rules()
+            .rule(target.recall, target.limit)
+            .typical_width();
         (2 * typical.min(self.len())).max(RANGE_WIDTH_MIN)
     }
 
@@ -67,12 +66,12 @@ impl HnswIndex {
     }
 
     fn rules(&self) -> Cow<'_, Calibration> {
-        Calibration::or_cautious(self.calibration.get())
+        Calibration::or_cautious(self.calibration.as_deref())
     }
 }
 
 impl Search<'_> {
-    /// The nearest allowed nodes: at least `extra` more than the hits, or all within the search's bound.
+    /// The nearest allowed nodes: at least `extra` more than the hits.
     /// `None` if the walk has become so long that a scan is cheaper.
     pub(super) fn walk_to_target<D: NodeDistance>(
         &self,
@@ -88,17 +87,8 @@ impl Search<'_> {
         let wanted = self.k + extra;
         let limit = target.limit.clamp(1, self.k);
         let is_filtered = matches!(self.allow, AllowedRows::Bits(_));
-        let is_bounded = self.bound < f32::INFINITY;
-        let with_share = |share: f32| RecallTarget {
-            effort: target.effort * share,
-            ..target
-        };
         let last = step_of(shape.width_max(method));
-        let (mut step, _) = if is_bounded {
-            index.steps(with_share(FAR_EFFORT), limit, shape.passing())
-        } else {
-            index.steps(target, wanted, shape.passing())
-        };
+        let (mut step, _) = index.steps(target, wanted, shape.passing());
         let mut walk = Widening::new(index, query, distance, method);
         let mut judge = Judge::new(index, query);
         let mut hits = Vec::new();
@@ -111,22 +101,12 @@ impl Search<'_> {
                     .filter(|c| !is_filtered || self.allows(c.node)),
             );
             // A filter may pass far fewer rows near this query than elsewhere. So the rule depends on
-            // how many nodes come before the last hit, or before the bound.
+            // how many nodes come before the last hit.
             let last_hit = hits.get(limit - 1).filter(|_| hits.len() >= wanted);
-            let is_end = |c: &Candidate| Some(c) == last_hit || c.distance > self.bound;
-            let next = if let Some(end) = beam.iter().position(is_end) {
-                let rule = rules.rule(with_share(effort_share(beam, self.bound)), end + 1);
-                if is_bounded && step < rule.first_step() {
-                    Next::Widen(rule.first_step())
-                } else {
-                    judge.look_at(beam);
-                    let evidence = if Some(&beam[end]) == last_hit {
-                        judge.evidence(&hits, limit)
-                    } else {
-                        judge.evidence(beam, end + 1)
-                    };
-                    rules.next(&rule, evidence, step, last)
-                }
+            let next = if let Some(end) = beam.iter().position(|c| Some(c) == last_hit) {
+                let rule = rules.rule(target.recall, end + 1);
+                judge.look_at(beam);
+                rules.next(&rule, judge.evidence(&hits, limit), step, last)
             } else {
                 Next::Widen(step_of(beam.len() * wanted / (hits.len() + 1)).max(step + 1))
             };
@@ -144,18 +124,6 @@ impl Search<'_> {
         };
         self.distances.update(|count| count + walk.estimates());
         Ok(found)
-    }
-}
-
-/// The share of its effort that a walk with this beam needs. It is below one if even the nearest node
-/// is beyond `bound`, and falls as that gap grows beside the distances between the nearest nodes.
-fn effort_share(beam: &[Candidate], bound: f32) -> f32 {
-    match beam {
-        [first, ..] if first.distance > bound && beam.len() >= JUDGED => {
-            let gap = (first.distance - bound) / (beam[JUDGED - 1].distance - first.distance);
-            (-EFFORT_PER_GAP * gap).exp().max(FAR_EFFORT)
-        }
-        _ => 1.0,
     }
 }
 

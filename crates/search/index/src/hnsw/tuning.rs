@@ -190,7 +190,8 @@ fn missed_by_walks(
         HITS - hits.count()
     };
     let by_links = missed(&nearest(index.base(), start, NARROW, distance, cancel)?);
-    if index.neighbours().is_none() {
+    // A file gets the derived layout only if its blocks serve, so that need not be tried without them.
+    if index.neighbours().is_none_or(|it| it.underived().is_some()) {
         return Ok((by_links, 0));
     }
     let mut walk = Widening::new(index, query, distance, SearchMethod::RankedWalk);

@@ -37,7 +37,8 @@ impl<'a, D: NodeDistance> Widening<'a, D> {
         let way = match (method, index.neighbours(), index.codes()) {
             (SearchMethod::RankedWalk, Some(neighbours), Some(codes)) => {
                 let query = neighbours.query(query, codes.mean.get(), index.metric());
-                Way::Ranked(RankedWalk::new(neighbours.blocks(), start, query, distance))
+                let blocks = neighbours.blocks(index, codes);
+                Way::Ranked(RankedWalk::new(blocks, start, query, distance))
             }
             _ => Way::Links(Queue::new(index.base(), start, distance)),
         };

@@ -33,6 +33,8 @@ pub(super) mod tag {
     pub(in crate::hnsw) const SIGNS: u32 = 13;
     pub(in crate::hnsw) const BLOCK_OFFSETS: u32 = 14;
     pub(in crate::hnsw) const BLOCKS: u32 = 15;
+    pub(in crate::hnsw) const BACK_LINK_OFFSETS: u32 = 16;
+    pub(in crate::hnsw) const BACK_LINKS: u32 = 17;
 }
 
 /// Positions in the META section, which is an array of u32.

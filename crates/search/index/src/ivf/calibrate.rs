@@ -8,8 +8,8 @@ use super::{index::IvfIndex, probe, search::IvfSearch};
 use crate::{
     allow::AllowedRows,
     calibration::{
-        self, Calibration, Evidence, JUDGED, LIMITS, Observed, ROWS_MIN, RecallTarget, Rule,
-        Sample, Samples, SharedDirection, Trace, step_of, width_at,
+        self, Calibration, Evidence, JUDGED, LIMITS, Neighbourhood, Observed, ROWS_MIN,
+        RecallTarget, Rule, Sample, Samples, SharedDirection, Trace, Traits, step_of, width_at,
     },
     error::BuildError,
     file::Kind,
@@ -24,7 +24,7 @@ use crate::{
 /// hits are spread.
 const LISTS_MIN: usize = 4;
 /// Number of samples for a very large index. That keeps a calibration below a tenth of the build.
-const SAMPLES_MAX: usize = 256;
+const SAMPLES_MAX: usize = 384;
 /// Besides its scan, a sample costs as much as a scan of this many rows.
 const SAMPLE_COST_ROWS: usize = 40_000;
 
@@ -50,37 +50,32 @@ pub fn calibrate_ivf(
     })
 }
 
+/// What the traits of a query need besides its hits.
+#[derive(Clone, Copy)]
+pub(super) struct Position {
+    /// The squared distance from the query to the mean of the rows, in the index's space.
+    pub(super) from_centre: f32,
+    /// What makes an estimate a squared distance in that space.
+    pub(super) addend: f32,
+}
+
 /// Computes the evidence after `scanned` lists: the earlier the best rows were found, the fewer
-/// remain. In `best`, each `row` is the rank of that row's list.
-pub(super) fn evidence(scanned: usize, best: &[Neighbor]) -> Evidence {
+/// remain. In `best`, each `row` is the rank of that row's list, and each distance the upper end of
+/// its estimate.
+pub(super) fn evidence(scanned: usize, best: &[Neighbor], query: Position) -> Evidence {
     let ranks: f32 = best.iter().map(|end| end.row as f32 + 1.0).sum();
-    Evidence::new(scanned, (scanned * best.len()) as f32 / ranks, 1.0)
+    let mut hits = Vec::from_iter(best.iter().map(|end| end.distance + query.addend));
+    hits.sort_unstable_by(f32::total_cmp);
+    let traits = Traits::of(&Neighbourhood {
+        hits: &hits,
+        from_centre: query.from_centre,
+        hits_from_centre: f32::NAN,
+        remoteness: f32::NAN,
+    });
+    Evidence::new(scanned, (scanned * best.len()) as f32 / ranks, traits)
 }
 
 impl IvfIndex {
-    /// Whether the index still needs [`Self::calibrate`]. Until then, searches with a recall target
-    /// use conservative rules. Always false for an index that is read by ranges, because
-    /// calibrating would fetch all of it.
-    #[must_use]
-    pub fn needs_calibration(&self) -> bool {
-        self.calibration.get().is_none() && self.len() >= ROWS_MIN && self.ranged.is_none()
-    }
-
-    /// Calibrates an index whose file has no calibration. Searches may go on meanwhile.
-    ///
-    /// # Errors
-    /// [`Cancelled`] soon after `cancel` is set.
-    ///
-    /// # Panics
-    /// If `data` does not fit the index ([`Self::fits`]).
-    pub fn calibrate(&self, data: &VectorData<'_>, cancel: &Cancel) -> Result<(), Cancelled> {
-        if self.needs_calibration() {
-            let measured = self.measure(data, cancel)?;
-            self.calibration.get_or_init(|| measured);
-        }
-        Ok(())
-    }
-
     /// About how many lists a search among `passing` rows scans to reach a target.
     #[must_use]
     pub fn typical_lists(&self, target: RecallTarget, passing: usize) -> usize {
@@ -105,11 +100,11 @@ impl IvfIndex {
         // when more lists are needed.
         let depth = target.limit.saturating_mul(self.len()) / passing.max(1);
         self.rules()
-            .rule(target, depth.min(LIMITS[LIMITS.len() - 1]))
+            .rule(target.recall, depth.min(LIMITS[LIMITS.len() - 1]))
     }
 
     pub(super) fn rules(&self) -> Cow<'_, Calibration> {
-        Calibration::or_cautious(self.calibration.get())
+        Calibration::or_cautious(self.calibration.as_ref())
     }
 
     /// The steps that a search can take.
@@ -148,7 +143,8 @@ impl IvfIndex {
             rows: None,
             within,
         };
-        let Some(scanned) = probe::scan_all(self, &sample.query, &search, cancel)? else {
+        let Some((scanned, position)) = probe::scan_all(self, &sample.query, &search, cancel)?
+        else {
             return Ok(Vec::new());
         };
         let others = scanned.iter().filter(|it| Some(it.row) != sample.own_row);
@@ -184,7 +180,7 @@ impl IvfIndex {
             let best: Vec<_> = so_far
                 .map(|it| Neighbor {
                     row: it.rank,
-                    distance: it.end,
+                    distance: it.end_of_estimate,
                 })
                 .collect();
             for trace in &mut traces {
@@ -193,7 +189,11 @@ impl IvfIndex {
                     .take(trace.limit)
                     .filter(|&&rank| rank as usize >= lists);
                 trace.steps.push(Observed {
-                    evidence: evidence(lists, &best[..trace.limit.max(JUDGED).min(best.len())]),
+                    evidence: evidence(
+                        lists,
+                        &best[..trace.limit.max(JUDGED).min(best.len())],
+                        position,
+                    ),
                     found: trace.limit - missed.count(),
                 });
             }

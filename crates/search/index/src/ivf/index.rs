@@ -1,6 +1,6 @@
 //! Opens the file of an IVF index, and validates it.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_types::{Metric, VectorType};
@@ -44,7 +44,7 @@ pub struct IvfIndex {
     /// Replaces `refined` and `blocks` if the index is read by ranges.
     pub(super) ranged: Option<RangedLists>,
     /// The rules for recall targets, read from the file or computed by [`Self::calibrate`].
-    pub(super) calibration: OnceLock<Calibration>,
+    pub(super) calibration: Option<Calibration>,
 }
 
 impl std::fmt::Debug for IvfIndex {

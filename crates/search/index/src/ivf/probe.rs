@@ -9,7 +9,7 @@ use std::{collections::BinaryHeap, ops::Bound};
 use holdfast_types::Metric;
 
 use super::{
-    calibrate::evidence,
+    calibrate::{Position, evidence},
     index::IvfIndex,
     kmeans::{Size, code_query, decode},
     ranking::RankedLists,
@@ -22,7 +22,7 @@ use crate::{
     estimates::Estimate,
     kernel::{
         codes::CodeQuery,
-        greater,
+        floats, greater,
         lookup::{Bounds, LookupQuery, ROWS, TAIL},
         ones, prefetch, with_wide_vectors,
     },
@@ -109,6 +109,7 @@ struct Query {
     shift: f32,
     /// Distances are this many times as large as estimates.
     unit: f64,
+    position: Position,
 }
 
 impl Query {
@@ -136,6 +137,10 @@ impl Query {
             size: Size::encode(&point, &mut codes),
             codes: code_query(&codes),
             lookup: LookupQuery::new(&point),
+            position: Position {
+                from_centre: floats::dot(&point, &point),
+                addend: -2.0 * shift,
+            },
             point,
             shift,
             unit,
@@ -185,6 +190,8 @@ pub(super) struct Scanned {
     /// The lower bound of the row's distance.
     pub(super) start: f32,
     pub(super) end: f32,
+    /// The same as `end`, in the unit of estimates.
+    pub(super) end_of_estimate: f32,
 }
 
 /// The state of one search. All distances are in the unit of estimates.
@@ -301,7 +308,7 @@ pub(super) fn scan_all(
     query: &QueryVector,
     search: &IvfSearch<'_>,
     cancel: &Cancel,
-) -> Result<Option<Vec<Scanned>>, Cancelled> {
+) -> Result<Option<(Vec<Scanned>, Position)>, Cancelled> {
     let Some(query) = Query::new(index, query) else {
         return Ok(None);
     };
@@ -317,8 +324,10 @@ pub(super) fn scan_all(
         rank: *rank,
         start: unscaled(start(estimate)),
         end: unscaled(estimate.distance + estimate.margin),
+        end_of_estimate: estimate.distance + estimate.margin,
     };
-    Ok(Some(probe.candidates.iter().map(scanned).collect()))
+    let scanned = probe.candidates.iter().map(scanned).collect();
+    Ok(Some((scanned, probe.query.position)))
 }
 
 impl<'a> Probe<'a> {
@@ -376,7 +385,7 @@ impl<'a> Probe<'a> {
             if rank >= lists && self.seen >= rows && (!self.has_start || self.ends.len() >= self.k)
             {
                 if let Some(rule) = &rule {
-                    let seen = evidence(rank, self.ends.as_slice());
+                    let seen = evidence(rank, self.ends.as_slice(), self.query.position);
                     let last = *index.steps().end();
                     lists = match index.rules().next(rule, seen, step_of(rank), last) {
                         Next::Stop => break,

@@ -12,7 +12,7 @@ use std::{ops::Bound, sync::Arc};
 use holdfast_index::{
     AllowedRows, BuildProgress, Cancel, DistanceRange, Forced, HnswIndex, HnswParams, IvfIndex,
     IvfParams, IvfSearch, Neighbor, QueryVector, ScannedColumn, SignCodes, SignEncoder, SignScan,
-    VectorData, build_hnsw, build_ivf, flat_search, lay_out_fast,
+    VectorData, build_hnsw, build_ivf, flat_search, lay_out_derived_and_calibrate, lay_out_fast,
 };
 use holdfast_types::Metric;
 
@@ -99,11 +99,11 @@ fn shortfalls(set: &Set, metric: Metric, size: &Size) -> Vec<String> {
     };
     let compact = build_hnsw(data, None, metric, params, cancel).expect("valid parameters");
     let fast = lay_out_fast(compact.clone(), data, cancel).expect("the same vectors");
-    let [compact, fast] =
-        [compact, fast].map(|file| HnswIndex::open(file.into()).expect("a valid file"));
-    let derived = compact
-        .with_derived_blocks(data, cancel)
-        .expect("no cancel");
+    let derived =
+        lay_out_derived_and_calibrate(compact.clone(), data, cancel).expect("the same vectors");
+    let [compact, fast, derived] =
+        [compact, fast, derived].map(|file| HnswIndex::open(file.into()).expect("a valid file"));
+    let derived = derived.with_derived_blocks(cancel).expect("no cancel");
     let mut indexes = vec![("compact", compact), ("fast", fast)];
     indexes.extend(derived.map(|index| ("derived", index)));
     let reference = Reference::build(&set.rows, metric, params);

@@ -86,7 +86,7 @@ impl OpenIndex {
             Ok(Box::new(index))
         };
         let kind = match file.build {
-            IndexBuild::Hnsw { metric, layout, .. } => {
+            IndexBuild::Hnsw { metric, .. } => {
                 let graph = HnswIndex::open(file.bytes).map_err(broken)?;
                 if !graph.fits(&data()?) || graph.metric() != metric {
                     return Err(foreign("the index was built over other vectors".to_owned()));
@@ -97,8 +97,11 @@ impl OpenIndex {
                     graph.prepare(&data, &|row| prefetch(&mut vector(row)));
                 }
                 let signs = core.vectors(file.field).ok().and_then(VectorColumn::signs);
-                let graph = graph.with_sign_codes(signs.cloned().unwrap_or_default());
-                Kind::Vectors(VectorIndex::Hnsw(Graph::new(graph, layout)))
+                let graph = graph
+                    .calibrated(&data()?, &Cancel::new())
+                    .expect("nothing cancels the calibration")
+                    .with_sign_codes(signs.cloned().unwrap_or_default());
+                Kind::Vectors(VectorIndex::Hnsw(Graph::new(graph)))
             }
             IndexBuild::Ivf { metric, .. } => {
                 let lists = IvfIndex::open(file.bytes).map_err(broken)?;
@@ -206,9 +209,9 @@ impl OpenIndex {
     }
 
     /// Returns the graph, if this is an HNSW index.
-    pub(super) fn graph(&self) -> Option<&HnswIndex> {
+    pub(super) fn graph(&self) -> Option<&Graph> {
         match &self.kind {
-            Kind::Vectors(VectorIndex::Hnsw(graph)) => Some(graph.stored()),
+            Kind::Vectors(VectorIndex::Hnsw(graph)) => Some(graph),
             _ => None,
         }
     }
@@ -245,7 +248,8 @@ fn ivf_kind(
 impl SealedSegment {
     /// The graph of this index.
     pub(crate) fn graph(&self, index: IndexId) -> Option<&HnswIndex> {
-        self.indexes.iter().find(|i| i.id() == index)?.graph()
+        let index = self.indexes.iter().find(|i| i.id() == index)?;
+        index.graph().map(Graph::stored)
     }
 
     /// The rows for which the condition is true. `None` if it cannot be evaluated with indexes

@@ -284,7 +284,7 @@ impl ListSearch<'_> {
         let (found, stats) = match index {
             VectorIndex::Hnsw(graph) => {
                 let data = self.column.vectors.data()?;
-                let graph = graph.for_query(self.spec);
+                let graph = graph.for_query();
                 graph.beam(&data, vector, count, allow, self.cancel)?
             }
             VectorIndex::Ivf(lists) => {

@@ -180,7 +180,7 @@ impl<'a> VectorSearch<'a> {
         match index {
             VectorIndex::Hnsw(graph) => {
                 let data = self.column.data()?;
-                let graph = graph.for_query(self.spec);
+                let graph = graph.for_query();
                 let (found, stats) =
                     graph.estimate(&data, query, k, effort, self.allow(), bound, self.cancel)?;
                 self.count(stats.method.into(), stats.distances);
@@ -313,7 +313,7 @@ impl<'a> VectorSearch<'a> {
         match index {
             VectorIndex::Hnsw(graph) => {
                 let data = self.column.data()?;
-                let graph = graph.for_query(self.spec);
+                let graph = graph.for_query();
                 let effort = graph_effort(self.spec, k);
                 let one = |position: u32| self.read_ahead(&[position]);
                 let read_ahead = self.prefetch.map(|_| &one as &dyn Fn(u32));

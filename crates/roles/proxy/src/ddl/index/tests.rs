@@ -14,7 +14,7 @@ fn index(id: i64, field: i64, name: &str) -> IndexMeta {
         kind: IndexKind::Hnsw {
             m: 16,
             ef_construction: 200,
-            fast: false,
+            layout: holdfast_meta::GraphLayout::Compact,
         },
         asked: vec![
             ("index_type".to_owned(), "AUTOINDEX".to_owned()),

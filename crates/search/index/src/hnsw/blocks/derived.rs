@@ -1,4 +1,4 @@
-//! Blocks that are derived in memory, from the links and the 8-bit codes of a file.
+//! Blocks that are derived in memory, from the links, the back links and the 8-bit codes of a file.
 //!
 //! Each place in memory that a walk reads costs it far more than further bytes at the same place. So
 //! all that it needs of a node is in one record:
@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use rayon::prelude::*;
 
-use super::{Encoder, NeighbourCodes, Place, Scratch};
+use super::{BackLinks, Encoder, NeighbourCodes, Place, Scratch, links_in_block};
 use crate::{
     aligned::Aligned,
     file::as_bytes,
@@ -19,7 +19,10 @@ use crate::{
         evidence::Surroundings,
         index::{Codes, HnswIndex},
     },
-    kernel::lookup::{BITS_STEP, ROWS, TAIL},
+    kernel::{
+        codes::PAD,
+        lookup::{BITS_STEP, ROWS, TAIL},
+    },
     search::{Cancel, Cancelled},
 };
 
@@ -44,68 +47,73 @@ pub(in crate::hnsw) struct Records {
 
 /// Number of bits of a code for rows of `dim` dimensions: one for each dimension up to 512, and then
 /// fewer. Further bits would cost more time to fetch than their better estimates save.
-fn bits_for(dim: usize) -> usize {
+pub(in crate::hnsw) fn bits_for(dim: usize) -> usize {
     let most = (dim / 2).clamp(512, 1_024);
     dim.clamp(128, most).next_multiple_of(BITS_STEP)
 }
 
-fn pitch_for(dim: usize, codes: &Codes) -> usize {
-    header::WORDS + codes.stride / 4 + bits_for(dim) + TAIL
+fn pitch_for(dim: usize) -> usize {
+    header::WORDS + dim.next_multiple_of(PAD) / 4 + bits_for(dim) + TAIL
+}
+
+/// The memory for derived blocks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DerivedBytes {
+    /// What the blocks take.
+    pub kept: usize,
+    /// What deriving them takes besides, until it ends.
+    pub passing: usize,
+}
+
+impl DerivedBytes {
+    /// The memory for a graph of `rows` vectors with `dim` dimensions.
+    #[must_use]
+    pub fn of(rows: usize, dim: usize) -> Self {
+        Self {
+            kept: rows.saturating_mul(4 * pitch_for(dim)),
+            passing: rows.saturating_mul(Encoder::bytes_per_node(dim, bits_for(dim))),
+        }
+    }
 }
 
 impl NeighbourCodes {
-    /// The bytes that [`Self::derive`] keeps, and those that it needs besides while it runs.
-    pub(in crate::hnsw) fn derived_bytes(index: &HnswIndex, codes: &Codes) -> (usize, usize) {
-        let dim = index.dim();
-        let links = index.base().links.len().div_ceil(index.len().max(1));
-        let passing = Encoder::bytes_per_node(dim, bits_for(dim), links);
-        (
-            index.len() * 4 * pitch_for(dim, codes),
-            index.len() * passing,
-        )
-    }
-
-    /// Derives the blocks of a graph, on the current rayon pool. `None` if a number is too large for f32.
+    /// Derives all blocks of a graph, on the current rayon pool. `None` if a number is too large for f32.
     pub(in crate::hnsw) fn derive(
+        &self,
         index: &HnswIndex,
         codes: &Codes,
+        back_links: &BackLinks,
         cancel: &Cancel,
     ) -> Result<Option<Self>, Cancelled> {
-        let bits = bits_for(index.dim());
-        let encoder = Encoder::new(index, codes, bits, cancel)?;
-        let Some(query_length) = encoder.query_length() else {
-            return Ok(None);
-        };
-        let pitch = pitch_for(index.dim(), codes);
+        let encoder = &back_links.encoder;
+        let rows = encoder.rotate_all(codes, index.len(), cancel)?;
+        let pitch = pitch_for(index.dim());
         let mut words = Aligned::<u32>::zeros(index.len() * pitch);
         let write = |scratch: &mut Scratch, (node, record): (usize, &mut [u32])| {
             cancel.check()?;
-            // The few links that a build adds beyond a block's size are the only ones to their nodes.
-            let links = index.base().of(node);
-            let links = &links[links.len().saturating_sub(ROWS)..];
             let (head, rest) = record.split_at_mut(header::WORDS);
             let (own, block) = rest.split_at_mut(codes.stride / 4);
-            let surroundings = Surroundings::measure(index, codes, node as u32);
             let addend = codes.addends.as_ref().map_or(0.0, |it| it.get()[node]);
             head[header::ADDEND] = addend.to_bits();
             head[header::DATA_ROW] = index.order()[node];
-            head[header::LINKS] = links.len() as u32;
+            let node = node as u32;
+            let surroundings = Surroundings::measure(index, codes, node);
+            head[header::LINKS] = links_in_block(index.base(), node).len() as u32;
             head[header::LINK_SQUARE] = surroundings.link_square.to_bits();
             head[header::CODE_SQUARE] = surroundings.code_square.to_bits();
-            for (word, bytes) in own.iter_mut().zip(codes.of(node as u32).as_chunks().0) {
+            for (word, bytes) in own.iter_mut().zip(codes.of(node).as_chunks().0) {
                 *word = u32::from_ne_bytes(*bytes);
             }
-            Ok(encoder.encode(node as u32, links, block, scratch))
+            let neighbours = back_links.neighbours(index.base(), node);
+            Ok(encoder.encode(node, neighbours, |it| rows.of(it), block, scratch))
         };
         let records = words.par_chunks_mut(pitch).enumerate();
         let is_finite = records
             .map_init(Scratch::default, write)
             .try_reduce(|| true, |a, b| Ok(a && b))?;
         Ok(is_finite.then(|| Self {
-            bits,
-            query_length,
-            signs: encoder.signs.into(),
             place: Place::Memory(Arc::new(Records { words, pitch })),
+            ..self.clone()
         }))
     }
 }

@@ -1,14 +1,13 @@
 //! Encodes the neighbours of a node. It needs only the links and the 8-bit codes of a graph.
 
+use std::sync::Arc;
+
 use holdfast_types::Metric;
 use rayon::prelude::*;
 
 use crate::{
     aligned::Aligned,
-    hnsw::{
-        index::{Codes, HnswIndex},
-        walk::Links,
-    },
+    hnsw::index::Codes,
     kernel::{
         floats,
         gather::{CHUNK_BITS, Chunk, gather},
@@ -29,33 +28,44 @@ const ROWS_AHEAD: usize = 3;
 const LENGTH_SAMPLE: usize = 10_000;
 
 /// Writes the blocks of one graph.
-pub(in crate::hnsw) struct Encoder<'a> {
+#[derive(Clone)]
+pub(in crate::hnsw) struct Encoder {
     metric: Metric,
-    links: Links<'a>,
-    /// The incoming links of all nodes, and the offsets of each node's part.
-    incoming: (Vec<u32>, Vec<u32>),
+    dim: usize,
     /// Number of bits of a code. They are the signs of the first elements of a rotated row.
-    bits: usize,
+    pub(in crate::hnsw) bits: usize,
     /// Number of elements of a rotated row.
-    width: usize,
+    pub(super) width: usize,
     /// The signs of the rotation.
-    pub(in crate::hnsw) signs: Vec<f32>,
-    /// All rows in the order of the nodes, minus the mean and rotated, in multiples of `unit`.
-    rotated: Aligned<i16>,
+    pub(in crate::hnsw) signs: Arc<[f32]>,
+    /// The elements of a rotated row are multiples of this.
     unit: f32,
-    /// The squared length of each row, before the mean was subtracted.
+    /// The number of units in one step of an 8-bit code.
+    units_per_step: f32,
+}
+
+/// A row minus the mean, and rotated.
+#[derive(Clone, Copy)]
+pub(in crate::hnsw) struct RotatedRow<'a> {
+    pub(super) values: &'a [i16],
+    /// The squared length of the row, before the mean was subtracted.
+    pub(super) square: f32,
+}
+
+/// The [`RotatedRow`] of every node.
+pub(in crate::hnsw) struct RotatedRows {
+    width: usize,
+    values: Aligned<i16>,
     squares: Vec<f32>,
 }
 
 /// The buffers of one thread.
 #[derive(Default)]
 pub(in crate::hnsw) struct Scratch {
-    /// The nodes that may get a slot in the block.
+    /// The nodes that get a slot in the block.
     neighbours: Vec<u32>,
     /// The code of each, followed by its addend, factor and node.
     table: Vec<Chunk>,
-    /// The squared distance of each, and its position.
-    ranking: Vec<(i32, u32)>,
     block: Vec<[u32; CHUNK_BITS]>,
 }
 
@@ -69,63 +79,80 @@ struct Products {
     centre: i32,
 }
 
-impl<'a> Encoder<'a> {
+impl Encoder {
+    pub(in crate::hnsw) fn new(metric: Metric, dim: usize, bits: usize, codes: &Codes) -> Self {
+        let width = Self::width(dim, bits);
+        let units_per_step = LENGTH_MAX / (128.0 * (dim as f32).sqrt());
+        Self {
+            metric,
+            dim,
+            bits,
+            width,
+            signs: random_signs(width).into(),
+            unit: codes.scale / units_per_step,
+            units_per_step,
+        }
+    }
+
     /// Number of elements of a rotated row.
     fn width(dim: usize, bits: usize) -> usize {
         dim.next_multiple_of(BITS_STEP).max(bits)
     }
 
-    /// The memory that an encoder takes for each node, if nodes have this many `links` on average.
-    pub(in crate::hnsw) fn bytes_per_node(dim: usize, bits: usize, links: usize) -> usize {
-        2 * Self::width(dim, bits) + 4 * links + 12
+    /// The memory that [`RotatedRows`] take for each node.
+    pub(in crate::hnsw) fn bytes_per_node(dim: usize, bits: usize) -> usize {
+        2 * Self::width(dim, bits) + 4
     }
 
-    /// Rotates all rows, on the current rayon pool.
-    pub(in crate::hnsw) fn new(
-        index: &'a HnswIndex,
+    /// Rotates the row of a node by way of `floats`. Returns its [`RotatedRow::square`].
+    pub(super) fn rotate(
+        &self,
         codes: &Codes,
-        bits: usize,
+        node: u32,
+        floats: &mut [f32],
+        rotated: &mut [i16],
+    ) -> f32 {
+        with_wide_vectors(
+            #[inline(always)]
+            || {
+                let (row, padding) = floats.split_at_mut(self.dim);
+                padding.fill(0.0);
+                for (x, &code) in row.iter_mut().zip(codes.of(node)) {
+                    *x = f32::from((code ^ 0x80).cast_signed());
+                }
+                let element = |code: f32, mean: f32| (mean + codes.scale * code).powi(2);
+                let square = floats::sum_of(row, codes.mean.get(), element);
+                rotate(floats, &self.signs);
+                for (rotated, x) in rotated.iter_mut().zip(&*floats) {
+                    *rotated = floats::round_small(x * self.units_per_step);
+                }
+                square
+            },
+        )
+    }
+
+    /// Rotates the rows of all `nodes`, on the current rayon pool.
+    pub(in crate::hnsw) fn rotate_all(
+        &self,
+        codes: &Codes,
+        nodes: usize,
         cancel: &Cancel,
-    ) -> Result<Self, Cancelled> {
-        let dim = index.dim();
-        let width = Self::width(dim, bits);
-        let signs = random_signs(width);
-        let units_per_step = LENGTH_MAX / (128.0 * (dim as f32).sqrt());
-        let mut rotated = Aligned::<i16>::zeros(index.len() * width);
-        let mut squares = vec![0.0; index.len()];
-        let rows = rotated.par_chunks_mut(width).zip(&mut squares);
-        let rows = rows.zip(codes.codes.get().par_chunks(codes.stride));
+    ) -> Result<RotatedRows, Cancelled> {
+        let width = self.width;
+        let mut values = Aligned::<i16>::zeros(nodes * width);
+        let mut squares = vec![0.0; nodes];
+        let rows = values.par_chunks_mut(width).zip(&mut squares).enumerate();
         rows.try_for_each_init(
             || vec![0.0_f32; width],
-            |row, ((rotated, square), stored)| {
+            |floats, (node, (rotated, square))| {
                 cancel.check()?;
-                with_wide_vectors(
-                    #[inline(always)]
-                    || {
-                        row[dim..].fill(0.0);
-                        for (x, &code) in row[..dim].iter_mut().zip(stored) {
-                            *x = f32::from((code ^ 0x80).cast_signed());
-                        }
-                        let element = |code: f32, mean: f32| (mean + codes.scale * code).powi(2);
-                        *square = floats::sum_of(&row[..dim], codes.mean.get(), element);
-                        rotate(row, &signs);
-                        for (rotated, x) in rotated.iter_mut().zip(&*row) {
-                            *rotated = floats::round_small(x * units_per_step);
-                        }
-                    },
-                );
+                *square = self.rotate(codes, node as u32, floats, rotated);
                 Ok(())
             },
         )?;
-        Ok(Self {
-            metric: index.metric(),
-            links: index.base(),
-            incoming: reversed(index.base()),
-            bits,
+        Ok(RotatedRows {
             width,
-            signs,
-            rotated,
-            unit: codes.scale / units_per_step,
+            values,
             squares,
         })
     }
@@ -136,51 +163,37 @@ impl<'a> Encoder<'a> {
     /// The length of a query does not change which rows have the largest inner products. But
     /// estimates are best if the query is near the hits, and these are among the longest rows. So
     /// this is the 95th percentile of the rows' lengths.
-    pub(in crate::hnsw) fn query_length(&self) -> Option<f32> {
-        if self.metric != Metric::Ip || self.squares.is_empty() {
+    pub(in crate::hnsw) fn query_length(&self, codes: &Codes, nodes: usize) -> Option<f32> {
+        if self.metric != Metric::Ip || nodes == 0 {
             return Some(1.0);
         }
-        let step = self.squares.len().div_ceil(LENGTH_SAMPLE);
-        let mut sample = Vec::from_iter(self.squares.iter().copied().step_by(step));
-        let at = sample.len() * 19 / 20;
-        let square = *sample.select_nth_unstable_by(at, f32::total_cmp).1;
+        let mut floats = vec![0.0; self.width];
+        let mut rotated = vec![0; self.width];
+        let sampled = (0..nodes as u32).step_by(nodes.div_ceil(LENGTH_SAMPLE));
+        let squares = sampled.map(|node| self.rotate(codes, node, &mut floats, &mut rotated));
+        let mut squares = Vec::from_iter(squares);
+        let at = squares.len() * 19 / 20;
+        let square = *squares.select_nth_unstable_by(at, f32::total_cmp).1;
         Some(square.sqrt()).filter(|length| length.is_normal())
     }
 
-    /// Writes the block for up to 32 `links` of a node. Returns whether all its numbers are finite.
-    ///
-    /// A block costs the same with any number of neighbours. So its free slots go to the nearest
-    /// nodes that link to the node, and to which it has no link: recall grows, and the time of a
-    /// search does not.
-    pub(in crate::hnsw) fn encode(
+    /// Writes the block for the first 32 `neighbours` of a node. Returns whether all its numbers are finite.
+    pub(in crate::hnsw) fn encode<'r>(
         &self,
         node: u32,
-        links: &[u32],
+        neighbours: impl Iterator<Item = u32>,
+        row_of: impl Fn(u32) -> RotatedRow<'r>,
         block: &mut [u32],
         scratch: &mut Scratch,
     ) -> bool {
         scratch.neighbours.clear();
-        scratch.neighbours.extend(links);
-        if links.len() < ROWS {
-            let (sources, offsets) = &self.incoming;
-            let incoming = Links {
-                offsets,
-                links: sources,
-            };
-            let linked = self.links.of(node as usize);
-            let incoming = incoming.of(node as usize).iter();
-            let others = incoming.filter(|from| !linked.contains(from));
-            scratch.neighbours.extend(others);
-        }
+        scratch.neighbours.extend(neighbours.take(ROWS));
         let is_finite = with_wide_vectors(
             #[inline(always)]
-            || self.fill_table(node, scratch),
+            || self.fill_table(node, row_of, scratch),
         );
-        if scratch.ranking.len() > ROWS {
-            scratch.ranking[links.len()..].sort_unstable();
-        }
-        let empty = scratch.neighbours.len() as u32;
-        let slots = std::array::from_fn(|slot| scratch.ranking.get(slot).map_or(empty, |it| it.1));
+        let empty = scratch.neighbours.len();
+        let slots = std::array::from_fn(|slot| slot.min(empty) as u32);
         let chunks = self.bits.div_ceil(CHUNK_BITS);
         scratch.block.resize(chunks + 1, [0; CHUNK_BITS]);
         gather(&scratch.table, &slots, &mut scratch.block);
@@ -192,34 +205,35 @@ impl<'a> Encoder<'a> {
 
     /// Encodes all neighbours of `scratch`, and then an empty slot. Returns whether all numbers are finite.
     #[inline(always)]
-    fn fill_table(&self, node: u32, scratch: &mut Scratch) -> bool {
+    fn fill_table<'r>(
+        &self,
+        node: u32,
+        row_of: impl Fn(u32) -> RotatedRow<'r>,
+        scratch: &mut Scratch,
+    ) -> bool {
         let Scratch {
-            neighbours,
-            table,
-            ranking,
-            ..
+            neighbours, table, ..
         } = scratch;
         let chunks = self.bits.div_ceil(CHUNK_BITS);
         table.clear();
         table.resize((neighbours.len() + 1) * (chunks + 1), [0; 4]);
-        ranking.clear();
         for &ahead in neighbours.iter().take(ROWS_AHEAD) {
-            prefetch(self.row(ahead));
+            prefetch(row_of(ahead).values);
         }
-        let own = self.squares[node as usize];
+        let own = row_of(node);
         let area = self.unit * self.unit;
-        let mut is_finite = own.is_finite();
+        let mut is_finite = own.square.is_finite();
         for (at, (&to, entry)) in neighbours
             .iter()
             .zip(table.chunks_exact_mut(chunks + 1))
             .enumerate()
         {
             if let Some(&ahead) = neighbours.get(at + ROWS_AHEAD) {
-                prefetch(self.row(ahead));
+                prefetch(row_of(ahead).values);
             }
+            let other = row_of(to);
             let code = &mut entry.as_flattened_mut()[..self.bits / 32];
-            let products = compare(self.row(node), self.row(to), code);
-            ranking.push((products.square, at as u32));
+            let products = compare(own.values, other.values, code);
             let square = products.square as f32 * area;
             let ratio = products.square as f32 / products.size.max(1) as f32 * self.unit;
             let centre = products.centre as f32 * self.unit;
@@ -227,7 +241,7 @@ impl<'a> Encoder<'a> {
                 (square + 2.0 * ratio * centre, -2.0 * ratio)
             } else {
                 // This is <c, o>, by the squared lengths of the neighbour, the node and their difference.
-                let along = (self.squares[to as usize] - own - square) / 2.0;
+                let along = (other.square - own.square - square) / 2.0;
                 (ratio * centre - along, -ratio)
             };
             is_finite &= addend.is_finite() && factor.is_finite();
@@ -238,10 +252,15 @@ impl<'a> Encoder<'a> {
         table[last] = [f32::INFINITY.to_bits(), 0, node, 0];
         is_finite
     }
+}
 
+impl RotatedRows {
     #[inline(always)]
-    fn row(&self, node: u32) -> &[i16] {
-        &self.rotated[node as usize * self.width..][..self.width]
+    pub(in crate::hnsw) fn of(&self, node: u32) -> RotatedRow<'_> {
+        RotatedRow {
+            values: &self.values[node as usize * self.width..][..self.width],
+            square: self.squares[node as usize],
+        }
     }
 }
 
@@ -270,26 +289,4 @@ fn compare(own: &[i16], other: &[i16], code: &mut [u32]) -> Products {
         size,
         centre,
     }
-}
-
-/// Returns the incoming links of every node, as one concatenated list and the offsets of each
-/// node's part.
-fn reversed(links: Links<'_>) -> (Vec<u32>, Vec<u32>) {
-    let nodes = links.offsets.len() - 1;
-    let mut offsets = vec![0_u32; nodes + 1];
-    for &to in links.links {
-        offsets[to as usize + 1] += 1;
-    }
-    for i in 0..nodes {
-        offsets[i + 1] += offsets[i];
-    }
-    let mut next = offsets.clone();
-    let mut sources = vec![0; links.links.len()];
-    for node in 0..nodes {
-        for &to in links.of(node) {
-            sources[next[to as usize] as usize] = node as u32;
-            next[to as usize] += 1;
-        }
-    }
-    (sources, offsets)
 }

@@ -2,7 +2,7 @@
 
 use super::{GraphBuilder, HnswParams};
 use crate::{
-    hnsw::layout::HnswLayout,
+    hnsw::{blocks::DerivedBytes, layout::HnswLayout},
     kernel::{
         codes::PAD,
         lookup::{ROWS, TAIL, bits_for},
@@ -58,7 +58,12 @@ pub fn build_bytes(
     let stored = codes - 4;
     let compact = way(codes, stored).max(way(floats, 0));
     let row = match (layout, bits_for(dim as usize)) {
-        (HnswLayout::Compact | HnswLayout::Derived, _) | (_, None) => compact,
+        (HnswLayout::Derived, _) => {
+            // The calibration walks over the blocks, while the file exists with and without back links.
+            let DerivedBytes { kept, passing } = DerivedBytes::of(1, dim as usize);
+            compact.max(2 * (file + stored) + links + (kept + passing) as u64)
+        }
+        (HnswLayout::Compact, _) | (HnswLayout::Fast, None) => compact,
         (HnswLayout::Fast, Some(bits)) => {
             let per_block = 4 * (bits + TAIL) as u64;
             let blocks = per_block * (2 * m).div_ceil(ROWS as u64);

@@ -337,13 +337,13 @@ fn nodes_with_more_links_than_a_block_holds_have_several_blocks() {
     let rows = clustered(&mut rng, n, dim, 0.0);
     let data = VectorData::F32 { dim, data: &rows };
     let index = open_fast(build(&data, None, Metric::L2, 40).1);
-    let blocks = index.neighbours().unwrap().blocks();
-    assert!((0..n as u32).any(|node| blocks.of(node).len() > blocks.stride));
+    let neighbours = index.neighbours().unwrap();
+    let mut blocks = neighbours.blocks(&index, index.codes().unwrap());
+    assert!((0..n as u32).any(|node| blocks.of(node).len() > 1));
     for node in 0..n as u32 {
         let stored: Vec<u32> = blocks
             .of(node)
-            .chunks(blocks.stride)
-            .flat_map(|block| block[blocks.stride - ROWS..].to_vec())
+            .flat_map(|block| block[block.len() - ROWS..].to_vec())
             .collect();
         let links = index.base().of(node as usize);
         assert!(
