@@ -10,6 +10,7 @@
 //! | [`replica`]     | reads that one replica answers without the stream-nodes     |
 //! | [`placement`]   | which query-node answers for which flushed segment          |
 //! | [`near_segments`] | which segments of a divided shard a search visits         |
+//! | [`shares`]      | the second search of segments that have many of the hits    |
 //! | [`stream_node`] | the owner of a channel: writes, fresh rows, flush           |
 //! | [`query_node`]  | the server of flushed segments                              |
 //! | [`worker`]      | index builds, compaction and imports                        |
@@ -30,6 +31,7 @@ pub mod placement;
 pub mod query_node;
 pub mod read;
 pub mod replica;
+pub mod shares;
 #[doc(hidden)]
 pub mod signatures;
 pub mod stream_node;

@@ -62,17 +62,21 @@ pub fn applies_to(spec: &SearchSpec) -> bool {
 }
 
 /// Runs a search to which this module [applies](applies_to): first in the segments that are not
-/// placed, and then in the near ones of each query vector.
+/// placed, and then in the near ones of each query vector. Returns `None` if no segment is placed, and the
+/// search is an ordinary one.
 ///
 /// # Errors
 /// The first failure of `segments`.
-pub async fn search(segments: &dyn Segments, spec: &SearchSpec) -> Result<HitLists, Failure> {
+pub async fn search(
+    segments: &dyn Segments,
+    spec: &SearchSpec,
+) -> Result<Option<HitLists>, Failure> {
     let Some(first) = spec.queries.first() else {
-        return Ok(Vec::new());
+        return Ok(None);
     };
     let ranking = segments.rank(Arc::new(alone(spec, first))).await?;
     if ranking.placed.is_empty() {
-        return visit(segments, &ranking.others, spec.clone()).await;
+        return Ok(None);
     }
     let mut lists = visit(segments, &ranking.others, within_segments(spec)).await?;
     let mut known = Some(ranking);
@@ -89,7 +93,7 @@ pub async fn search(segments: &dyn Segments, spec: &SearchSpec) -> Result<HitLis
         }
         try_join_all(searches).await?;
     }
-    Ok(lists)
+    Ok(Some(lists))
 }
 
 /// Merges the hits of one query vector in its near segments into `hits`.

@@ -1,7 +1,7 @@
 //! Routes reads of flushed rows to query-nodes.
 //!
 //! A request goes to the best replica ([`ranking`]), and there to the nodes that keep a segment which it
-//! needs ([`segment_lists`], [`divided_shards`]).
+//! needs ([`segment_lists`], [`divided_shards`]). The hits of several nodes are merged by [`parts`].
 //! If a node fails, or answers later than usual, the next node that has the same segments open is
 //! asked as well; if there is none, another node opens them.
 
@@ -42,6 +42,7 @@ mod division;
 mod fan_out;
 mod health;
 mod node_states;
+mod parts;
 mod ranking;
 mod reads;
 mod segment_lists;

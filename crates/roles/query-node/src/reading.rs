@@ -1,13 +1,14 @@
 //! The segments of one read, which come in batches if they do not all fit into the cache.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use futures::future::try_join_all;
 use holdfast_meta::CollectionMeta;
+use holdfast_node_api::placement::{Choice, SegmentFilter};
 use holdfast_scan::KeyScope;
 use holdfast_segment::SealedSegment;
 use holdfast_storage::SegmentEntry;
-use holdfast_types::{Failure, FieldId, Namespace, Pk, SegmentId, Timestamp};
+use holdfast_types::{Failure, FieldId, FileRole, Namespace, Pk, SegmentId, Timestamp};
 
 use crate::{
     node::Node,
@@ -51,6 +52,8 @@ pub(crate) struct Reading {
     /// The last batch. Its room in the cache stays taken until the next one is asked for.
     held: Vec<Arc<OpenSegment>>,
     has_begun: bool,
+    /// The rows that [`Self::keep_share`] has left to other nodes.
+    rows_elsewhere: usize,
 }
 
 impl Part {
@@ -81,6 +84,7 @@ impl Reading {
             parts,
             held: Vec::new(),
             has_begun: false,
+            rows_elsewhere: 0,
         }
     }
 
@@ -129,11 +133,41 @@ impl Reading {
         })
     }
 
-    /// A read of only these of the segments.
-    pub(crate) fn only(&self, ids: &BTreeSet<SegmentId>) -> Self {
+    /// The stored rows of the segments that were not returned yet, and of those that other nodes read.
+    /// Only manifests decide this number, so it is the same on every node.
+    pub(crate) fn rows(&self) -> usize {
+        // A namespace has few of the rows of a segment that it shares.
+        let is_sliced = |entry: &SegmentEntry| {
+            self.needs.namespace.is_some() && entry.file(FileRole::Namespaces).is_some()
+        };
+        let counted = self.segments().filter(|(entry, _)| !is_sliced(entry));
+        let rows: u64 = counted.map(|(entry, _)| entry.rows).sum();
+        self.rows_elsewhere + rows as usize
+    }
+
+    /// Leaves out the segments that these choices give to other nodes.
+    pub(crate) fn keep_share(&mut self, choices: &[Choice]) {
+        if choices.is_empty() {
+            return;
+        }
+        let share = SegmentFilter {
+            choices: choices.to_vec(),
+            ..SegmentFilter::default()
+        };
+        let rows = self.rows();
+        for Part { view, left, .. } in &mut self.parts {
+            let ids = view.entries().iter().map(|entry| entry.id);
+            let own = view.selections.of(&share, ids);
+            left.retain(|at| own.binary_search(at).is_ok());
+        }
+        self.rows_elsewhere += rows - self.rows();
+    }
+
+    /// A new read of those segments, among the ones not returned yet, that are wanted.
+    pub(crate) fn only(&self, is_wanted: impl Fn(SegmentId) -> bool) -> Self {
         let narrowed = |part: &Part| {
             let mut left = part.left.clone();
-            left.retain(|at| ids.contains(&part.view.entries()[*at].id));
+            left.retain(|at| is_wanted(part.view.entries()[*at].id));
             Part {
                 shard: Arc::clone(&part.shard),
                 view: Arc::clone(&part.view),

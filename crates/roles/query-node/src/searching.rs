@@ -7,7 +7,9 @@ use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_index::Centroids;
 use holdfast_node_api::{
     near_segments::{self, SegmentRanking},
+    placement::SegmentFilter,
     read::{HitLists, NodeSearch},
+    shares,
 };
 use holdfast_scan::KeyScope;
 use holdfast_segment::{SearchSpec, merge_hit_lists};
@@ -19,7 +21,7 @@ use crate::{loader::AT_ONCE_BY_RANGES, node::Node, reader::later, reading::Readi
 /// The segments of a search that this node both ranks and visits.
 struct OwnSegments<'a> {
     node: &'a Arc<Node>,
-    reading: Reading,
+    reading: &'a Reading,
 }
 
 #[async_trait]
@@ -29,7 +31,7 @@ impl near_segments::Segments for OwnSegments<'_> {
     }
 
     async fn rank(&self, spec: Arc<SearchSpec>) -> Result<SegmentRanking, Failure> {
-        self.node.rank(&self.reading, &spec).await
+        self.node.rank(self.reading, &spec).await
     }
 
     async fn visit(
@@ -37,7 +39,8 @@ impl near_segments::Segments for OwnSegments<'_> {
         ids: BTreeSet<SegmentId>,
         spec: Arc<SearchSpec>,
     ) -> Result<HitLists, Failure> {
-        self.node.search_all(self.reading.only(&ids), &spec).await
+        let reading = self.reading.only(|id| ids.contains(&id));
+        self.node.search_all(reading, &spec).await
     }
 }
 
@@ -52,12 +55,18 @@ impl Node {
             segment_filter,
             spec,
         } = search;
+        // The segments of other nodes are left out last, because their rows count too.
+        let of_all_nodes = SegmentFilter {
+            choices: Vec::new(),
+            only: segment_filter.only.clone(),
+        };
         let mut reading = self
-            .read(view, segment_filter, spec.at, Some(spec.field))
+            .read(view, &of_all_nodes, spec.at, Some(spec.field))
             .await?;
         reading
             .narrow(&KeyScope::of_search(spec, &reading.meta().schema))
             .await?;
+        reading.keep_share(&segment_filter.choices);
         Ok(reading)
     }
 
@@ -73,19 +82,39 @@ impl Node {
         if has_placed && near_segments::applies_to(spec) && reading.meta().divides_by_vector() {
             let segments = OwnSegments {
                 node: self,
-                reading,
+                reading: &reading,
             };
-            Box::pin(near_segments::search(&segments, spec)).await
-        } else {
-            self.search_all(reading, spec).await
+            if let Some(hits) = Box::pin(near_segments::search(&segments, spec)).await? {
+                return Ok(hits);
+            }
         }
+        self.search_all(reading, spec).await
     }
 
+    /// Searches all segments of a read, and then those again that have more than their share of the hits.
     async fn search_all(
+        self: &Arc<Self>,
+        reading: Reading,
+        spec: &Arc<SearchSpec>,
+    ) -> Result<HitLists, Failure> {
+        if spec.params.is_part {
+            return self.search_once(reading, spec).await;
+        }
+        let all = reading.only(|_| true);
+        let hits = self.search_once(reading, spec).await?;
+        let search_alone = |segment, spec| {
+            let reading = all.only(|id| id == segment);
+            async move { self.search_once(reading, &spec).await }
+        };
+        shares::complete(hits, spec, search_alone).await
+    }
+
+    async fn search_once(
         self: &Arc<Self>,
         mut reading: Reading,
         spec: &Arc<SearchSpec>,
     ) -> Result<HitLists, Failure> {
+        let rows = reading.rows();
         let mut found = Vec::new();
         while let Some((truncated, segments)) = reading.next().await? {
             let spec = match truncated {
@@ -98,7 +127,7 @@ impl Node {
             counter!("holdfast_query_node_searched_segments_total")
                 .increment((segments.len() * spec.queries.len()) as u64);
             self.complete_indexes_later(&segments, &spec);
-            found.push(holdfast_scan::search(&self.components.pool, segments, &spec).await?);
+            found.push(holdfast_scan::search(&self.components.pool, segments, &spec, rows).await?);
         }
         Ok(merge_hit_lists(found, spec))
     }

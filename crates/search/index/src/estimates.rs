@@ -3,6 +3,8 @@
 //! The caller can rank the candidates of several indexes together, and have their vectors read from
 //! disk at the same time.
 
+use std::cmp::Ordering;
+
 use holdfast_types::Metric;
 
 use crate::{
@@ -27,6 +29,60 @@ pub struct Estimate {
     pub margin: f32,
 }
 
+/// A row that has been compared, with its *rank*: the larger of its distance and the least distance that
+/// its estimate allowed for. The hits of a search are the rows of the lowest rank. So a row whose least
+/// distance is beyond the last hit's rank need not be compared, and comparing it changes no hit.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct RankedNeighbor {
+    /// The row and its exact distance.
+    pub neighbor: Neighbor,
+    /// The rank, which is not below the distance.
+    pub rank: f32,
+}
+
+impl RankedNeighbor {
+    /// Ranks a row that had this least distance. A least distance that is NaN counts for nothing.
+    #[must_use]
+    pub fn new(neighbor: Neighbor, least: f32) -> Self {
+        let is_too_far = least > neighbor.distance;
+        Self {
+            neighbor,
+            // The sum is never -0, which would be ordered before 0.
+            rank: if is_too_far {
+                least + 0.0
+            } else {
+                neighbor.distance
+            },
+        }
+    }
+
+    /// Orders rows by rank, then distance, then number.
+    #[must_use]
+    pub fn cmp_by_rank(&self, other: &Self) -> Ordering {
+        let by_rank = self.rank.total_cmp(&other.rank);
+        by_rank.then(self.neighbor.cmp(&other.neighbor))
+    }
+
+    /// Keeps the `k` rows of the lowest rank, and orders them by distance, then number.
+    pub fn keep_best(rows: &mut Vec<Self>, k: usize) {
+        if rows.len() > k {
+            rows.select_nth_unstable_by(k, Self::cmp_by_rank);
+            rows.truncate(k);
+        }
+        rows.sort_unstable_by_key(|it| it.neighbor);
+    }
+}
+
+impl From<Neighbor> for RankedNeighbor {
+    /// A row that no estimate could have ruled out.
+    fn from(neighbor: Neighbor) -> Self {
+        Self {
+            neighbor,
+            rank: neighbor.distance,
+        }
+    }
+}
+
 /// The rows of one index that may be hits of one query, each once, in any order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Estimates {
@@ -35,7 +91,8 @@ pub struct Estimates {
     /// Rows whose distance is only estimated.
     pub estimated: Vec<Estimate>,
     /// The estimate above which rows were left out. Set only if the margins are assumed, in which
-    /// case the caller must correct them by the errors that it observes.
+    /// case the caller must correct them by the errors that it observes. `estimated` is then ordered by
+    /// distance, then row.
     pub reach: Option<f32>,
 }
 

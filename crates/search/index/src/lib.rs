@@ -56,7 +56,7 @@ pub use allow::{AllowedRows, BitSet};
 pub use calibration::RecallTarget;
 pub use centroids::{Centroids, Clustering, VectorAddress};
 pub use error::{BuildError, DamagedIndex};
-pub use estimates::{Estimate, Estimates, exact_distances};
+pub use estimates::{Estimate, Estimates, RankedNeighbor, exact_distances};
 pub use flat::{BATCH_QUERIES, FlatCodes, flat_search, flat_search_batch};
 pub use hnsw::{
     BuildProgress, DerivedBytes, GraphBuilder, HnswBuild, HnswEffort, HnswIndex, HnswLayout,

@@ -37,7 +37,7 @@ pub(crate) use self::{
 };
 use crate::{
     allow::AllowedRows,
-    estimates::exact_distances,
+    estimates::{RankedNeighbor, exact_distances},
     kernel::lookup::BITS_MAX,
     search::{Cancel, Cancelled, DistanceRange, Neighbor},
     vectors::{QueryVector, VectorData},
@@ -60,8 +60,9 @@ pub fn has_sign_codes(data_type: VectorType, dim: usize) -> bool {
 pub struct ScannedColumn<'a> {
     /// The vectors.
     pub data: VectorData<'a>,
-    /// The codes of `data`. A scan derives some of those that are missing.
-    pub codes: &'a SignCodes,
+    /// The codes of `data`. A scan derives some of those that are missing. `None` if `data` does not
+    /// outlive the scan.
+    pub codes: Option<&'a SignCodes>,
     /// The rows of `data` that may be hits.
     pub allow: AllowedRows<'a>,
     /// The number that the scan gives to the first row of `data`. The numbers of a column must be
@@ -82,7 +83,7 @@ pub struct SignScan<'a> {
     pub recall: Option<f32>,
     /// The distances that hits may have.
     pub within: &'a DistanceRange,
-    /// Rows beyond this distance are left out, because other segments have enough nearer ones.
+    /// Rows whose rank is beyond this are left out, because other segments have enough better ones.
     pub bound: f32,
     /// Called with the numbers of the rows whose vectors are compared next, if they are scattered.
     pub read_ahead: &'a dyn Fn(&[u32]),
@@ -98,7 +99,7 @@ impl SignScan<'_> {
     ///
     /// # Panics
     /// If the query does not fit the rows ([`VectorData::check_query`]).
-    pub fn run(&self, query: &QueryVector) -> Result<Vec<Neighbor>, Cancelled> {
+    pub fn run(&self, query: &QueryVector) -> Result<Vec<RankedNeighbor>, Cancelled> {
         if self.k == 0 {
             return Ok(Vec::new());
         }
@@ -116,7 +117,7 @@ impl SignScan<'_> {
             deviations: deviations(recall),
         };
         let by_vectors = ByVectors { scan: self, query };
-        let mut hits = survivors(
+        let rows = survivors(
             self.columns,
             self.encoder,
             query,
@@ -124,12 +125,11 @@ impl SignScan<'_> {
             &by_vectors,
             self.cancel,
         )?;
-        hits.retain(|hit| within.contains(hit.distance));
-        if hits.len() > self.k {
-            hits.select_nth_unstable(self.k);
-            hits.truncate(self.k);
-        }
-        hits.sort_unstable();
+        let rows = rows
+            .into_iter()
+            .filter(|(row, _)| within.contains(row.distance));
+        let mut hits = Vec::from_iter(rows.map(|(row, least)| RankedNeighbor::new(row, least)));
+        RankedNeighbor::keep_best(&mut hits, self.k);
         Ok(hits)
     }
 }
@@ -164,20 +164,16 @@ impl Comparer for ByVectors<'_> {
         Ok(distances)
     }
 
-    fn at_least(&self, distance: f32) -> f32 {
+    fn at_least(&self, row: Neighbor) -> Option<f32> {
         let from_start = DistanceRange {
             to: Bound::Unbounded,
             ..*self.scan.within
         };
-        if from_start.contains(distance) {
-            distance
-        } else {
-            f32::INFINITY
-        }
+        from_start.contains(row.distance).then_some(row.distance)
     }
 
     fn at_most(&self, row: Neighbor) -> f32 {
-        self.at_least(row.distance)
+        self.at_least(row).unwrap_or(f32::INFINITY)
     }
 }
 

@@ -242,6 +242,8 @@ mod tests {
         list.iter()
             .map(|&(pk, distance)| Hit {
                 distance,
+                rank: distance,
+                exceeds_share: false,
                 pk: Pk::Int(pk),
                 ts: Timestamp(1),
                 row: RowRef {

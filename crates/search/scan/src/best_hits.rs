@@ -58,6 +58,8 @@ pub(crate) mod tests {
     pub(crate) fn hit(key: i64, distance: f32) -> Hit {
         Hit {
             distance,
+            rank: distance,
+            exceeds_share: false,
             pk: Pk::Int(key),
             ts: Timestamp(1),
             row: RowRef {

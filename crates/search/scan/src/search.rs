@@ -34,7 +34,11 @@ pub(crate) const SHORT_COST_MAX: u64 = 1 << 21;
 /// further segments.
 const WAITING_CANDIDATES_MAX: usize = 1 << 18;
 
-/// Searches segments. Returns one list of hits per query vector, best first.
+/// Searches segments. Returns one list of hits per query vector, best first. Merging the hits of several
+/// calls gives those of one call for all their segments.
+///
+/// `rows_searched` is the number of stored rows in the sealed segments of the whole search, on whichever
+/// nodes they are. It decides each segment's [share](Hit::exceeds_share) of the hits.
 ///
 /// # Errors
 /// The first failure of a segment.
@@ -43,30 +47,24 @@ const WAITING_CANDIDATES_MAX: usize = 1 << 18;
 /// Dropping the future stops the search soon.
 pub async fn search<S: Readable>(
     pool: &CpuPool,
-    segments: Vec<Arc<S>>,
+    mut segments: Vec<Arc<S>>,
     spec: &Arc<SearchSpec>,
+    rows_searched: usize,
 ) -> Result<Vec<Vec<Hit>>, Failure> {
-    // Count rows and form waves before pruning segments, so that neither depends on which value
-    // ranges are already known.
-    let sealed = segments.iter().filter_map(|segment| segment.sealed());
-    let rows: usize = sealed.map(|it| it.len() - it.deleted()).sum();
-    let mut waves = waves::of(segments, spec);
     // An explanation lists the segments that are skipped.
     if let (Some(filter), None) = (&spec.filter, &spec.explain) {
-        for wave in &mut waves {
-            wave.retain(|segment| !segment.sealed().is_some_and(|s| s.is_ruled_out(filter)));
-        }
+        segments.retain(|segment| !segment.sealed().is_some_and(|s| s.is_ruled_out(filter)));
     }
-    waves.retain(|wave| !wave.is_empty());
-    if waves.is_empty() {
+    if segments.is_empty() {
         return Ok(vec![Vec::new(); spec.queries.len()]);
     }
-    let mut answers = search_waves(pool, &waves, spec, rows).await?;
+    let waves = waves::of(segments, spec);
+    let mut answers = search_waves(pool, &waves, spec, rows_searched).await?;
     for (at, answer) in answers.iter_mut().enumerate() {
         if answer.is_none() {
             // A single wave has no bounds.
             let (all, alone) = ([waves.concat()], Arc::new(spec.with_queries(at..at + 1)));
-            let again = Box::pin(search_waves(pool, &all, &alone, rows));
+            let again = Box::pin(search_waves(pool, &all, &alone, rows_searched));
             *answer = again.await?.pop().flatten();
         }
     }
@@ -86,7 +84,7 @@ pub(crate) fn confirmed(lists: Vec<Vec<Hit>>, bounds: &Bounds, spec: &SearchSpec
     lists.map(check).collect()
 }
 
-/// Searches one wave after the other. `rows` is the number of rows in the sealed segments.
+/// Searches one wave after the other. `rows` is the number of rows in the sealed segments of the whole search.
 async fn search_waves<S: Readable>(
     pool: &CpuPool,
     waves: &[Vec<Arc<S>>],

@@ -1,42 +1,28 @@
 //! The order in which a search visits its segments.
 //!
-//! The segments of a wave are searched at the same time, with the [`Bounds`]
-//! that the waves before have left. The waves follow from the segments alone, so the hits do not
-//! depend on which thread finishes first.
+//! The segments of a wave are searched at the same time, with the [`Bounds`] that the wave before has
+//! left. Bounds only save work, so the hits do not depend on the waves.
 
 use std::{cmp::Reverse, sync::Arc};
 
-use holdfast_segment::{BoundUse, Bounds, SearchSpec};
+use holdfast_segment::{Bounds, SearchSpec};
 
 use crate::Readable;
 
-/// Divides segments into waves, of which none is empty.
+/// Divides segments into one or two waves.
 ///
-/// The larger half of the graphs comes first, then the other half. Segments without an index come last,
-/// because a scan gains the most from a bound. More waves would save little work, and each delays the
-/// answer on a node with idle cores.
+/// Only scans gain from a bound, so the segments with an index come first. If there are none, the largest
+/// segment begins alone. More waves would save little work, and each delays the answer on a node with idle
+/// cores.
 pub(crate) fn of<S: Readable>(mut segments: Vec<Arc<S>>, spec: &SearchSpec) -> Vec<Vec<Arc<S>>> {
     if segments.len() < 2 || !spec.shares_bounds() {
         return vec![segments];
     }
-    let use_of = |it: &S| it.sealed().map_or(BoundUse::Scan, |it| it.bound_use(spec));
-    // Growing segments keep their order, because their lengths depend on the time.
-    segments.sort_by_cached_key(|segment| {
-        let size = segment.sealed().map(|it| (Reverse(it.len()), it.id()));
-        (use_of(segment), size)
-    });
-    let indexed = segments.partition_point(|it| use_of(it) != BoundUse::Scan);
-    let first = indexed.div_ceil(2).max(1);
-    let mut waves = vec![Vec::new(); 3];
-    for (at, segment) in segments.into_iter().enumerate() {
-        let wave = match use_of(&segment) {
-            BoundUse::None => 0,
-            _ if at < first => 0,
-            BoundUse::Graph => 1,
-            BoundUse::Scan => 2,
-        };
-        waves[wave].push(segment);
-    }
+    let is_scanned = |it: &S| it.sealed().is_none_or(|it| it.is_scanned(spec));
+    segments.sort_by_cached_key(|it| (is_scanned(it), it.sealed().map(|it| Reverse(it.len()))));
+    let indexed = segments.partition_point(|it| !is_scanned(it));
+    let scanned = segments.split_off(indexed.max(1));
+    let mut waves = vec![segments, scanned];
     waves.retain(|wave| !wave.is_empty());
     waves
 }

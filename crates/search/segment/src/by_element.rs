@@ -1,7 +1,7 @@
 //! Searches by element: the vectors of all arrays are searched as if each were a row, and the hits
 //! are then given the rows that they belong to.
 
-use holdfast_index::{BitSet, Neighbor};
+use holdfast_index::{BitSet, Neighbor, RankedNeighbor};
 
 use crate::{
     GroupValue, Hit, SegmentError,
@@ -75,6 +75,20 @@ impl<'a> Numbering<'a> {
         let mut hits = of_rows(found)?;
         for (hit, position) in hits.iter_mut().zip(positions) {
             hit.element = position;
+        }
+        Ok(hits)
+    }
+
+    /// Like [`Self::hits`], for results that have ranks and no groups.
+    pub(crate) fn ranked_hits(
+        &self,
+        found: &[RankedNeighbor],
+        of_rows: impl FnOnce(Found) -> Result<Vec<Hit>, SegmentError>,
+    ) -> Result<Vec<Hit>, SegmentError> {
+        let neighbors = found.iter().map(|it| (it.neighbor, None));
+        let mut hits = self.hits(neighbors.collect(), of_rows)?;
+        for (hit, found) in hits.iter_mut().zip(found) {
+            hit.rank = found.rank;
         }
         Ok(hits)
     }

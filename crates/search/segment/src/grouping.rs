@@ -14,6 +14,10 @@ use crate::{
     filter::json::path_reader,
 };
 
+/// The first rounds of a search leave out no group. Most searches end with them, and leaving one out takes a
+/// dictionary, or a pass over all rows.
+const ROUNDS_OF_ALL_ROWS: usize = 2;
+
 /// The type that JSON values must have when hits are grouped by them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupCast {
@@ -176,10 +180,13 @@ pub(crate) fn grouped(
         .max(16)
         .min(rows);
     let mut best: Vec<Vec<Grouped>> = Vec::new();
+    let mut rounds = 0;
     loop {
         cancel.check()?;
         best.retain(|group| group.len() == size);
-        let full: Vec<GroupValue> = best.iter().map(|group| group[0].1.clone()).collect();
+        let full = best.iter().filter(|_| rounds >= ROUNDS_OF_ALL_ROWS);
+        let full: Vec<GroupValue> = full.map(|group| group[0].1.clone()).collect();
+        rounds += 1;
         let found = nearest(k, &full)?;
         let exhausted = found.len() < k || k >= rows;
         let numbers: Vec<u32> = found.iter().map(|n| n.row).collect();

@@ -88,7 +88,7 @@ mod timestamps;
 mod vectors;
 mod write;
 
-pub use bounds::{BoundUse, Bounds};
+pub use bounds::Bounds;
 pub use build::{GraphOptions, MergeSource, build_index, build_merged_index};
 pub use cancel::{CancelOnDrop, cancellable};
 pub use cell::Cell;

@@ -10,9 +10,10 @@ use crate::{
     table::{key_at, timestamps},
 };
 
-/// The best `top_k` hits of one query over all segments, ordered by distance, key and element. Of
-/// several rows with the same key, only the newest is kept, even if it is not the nearest. With
-/// `group_by`, the best `top_k` groups, with the rows of a group adjacent.
+/// The `top_k` hits of the lowest rank over all segments, ordered by distance, key and element. The result
+/// is the same if some of the parts are merged first. Of several rows with the same key, only the newest
+/// is kept, even if it is not the nearest. With `group_by`, the best `top_k` groups, with the rows of a
+/// group adjacent.
 #[must_use]
 pub fn merge_hits(parts: Vec<Vec<Hit>>, top_k: usize, group_by: Option<&GroupBy>) -> Vec<Hit> {
     let mut parts = parts.into_iter().filter(|part| !part.is_empty());
@@ -24,21 +25,25 @@ pub fn merge_hits(parts: Vec<Vec<Hit>>, top_k: usize, group_by: Option<&GroupBy>
             a.pk.cmp(&b.pk)
                 .then(b.ts.cmp(&a.ts))
                 .then((a.element, a.row).cmp(&(b.element, b.row)))
+                // A segment that was searched twice has some hits twice.
+                .then(a.rank.total_cmp(&b.rank))
+                .then(b.exceeds_share.cmp(&a.exceeds_share))
         });
         hits.dedup_by(|next, kept| {
             next.pk == kept.pk && (next.ts != kept.ts || next.element == kept.element)
         });
     }
-    hits.sort_by(|a, b| {
-        a.distance
-            .total_cmp(&b.distance)
-            .then_with(|| a.pk.cmp(&b.pk))
-    });
+    let by_distance = |a: &Hit, b: &Hit| {
+        let by_distance = a.distance.total_cmp(&b.distance);
+        by_distance.then_with(|| a.identity().cmp(&b.identity()))
+    };
+    if group_by.is_none() && hits.len() > top_k {
+        hits.sort_by(|a, b| a.rank.total_cmp(&b.rank).then_with(|| by_distance(a, b)));
+        hits.truncate(top_k);
+    }
+    hits.sort_by(by_distance);
     match group_by {
-        None => {
-            hits.truncate(top_k);
-            hits
-        }
+        None => hits,
         Some(group_by) => {
             let grouped = hits.into_iter().map(|hit| {
                 let group = hit.group.clone().unwrap_or(GroupValue::Null);

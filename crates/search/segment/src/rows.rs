@@ -93,6 +93,8 @@ pub(crate) fn hits(
         .zip(versions)
         .map(|((neighbor, group), (pk, ts))| Hit {
             distance: neighbor.distance,
+            rank: neighbor.distance,
+            exceeds_share: false,
             pk,
             ts,
             row: RowRef {

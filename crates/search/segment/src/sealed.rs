@@ -25,11 +25,13 @@
 //! | `max_sim`    | searches by lists of vectors                                |
 //! | `beam`       | divides the hits of a search among its segments             |
 //! | `completion` | completes an open index with what its file lacks            |
-//! | `candidates` | one exact comparison for all segments of a search           |
+//! | `candidates` | what segments find before the comparison, and the hits of it |
+//! | `comparison` | one exact comparison for all segments of a search           |
 //! | `query`      | query, count and fetch                                      |
 
 mod beam;
 mod candidates;
+mod comparison;
 mod completion;
 mod elements;
 mod expiry;

@@ -109,6 +109,9 @@ pub struct SearchParams {
     pub exact: bool,
     /// Whether even the distant segments of a divided shard are searched.
     pub visits_all: bool,
+    /// Whether the caller merges the hits with those of other query-nodes, and then itself searches the
+    /// segments again whose hits [exceed their share](Hit::exceeds_share).
+    pub is_part: bool,
     /// Whether all replicas must find the same hits, now and later. A graph is then walked without the
     /// blocks that a node may have derived for it.
     pub is_repeatable: bool,
@@ -246,6 +249,12 @@ impl GroupValue {
 pub struct Hit {
     /// Internal distance: smaller is closer.
     pub distance: f32,
+    /// What decides whether the row is among the best: its distance, or more if its estimate was too far.
+    /// See [`holdfast_index::RankedNeighbor`].
+    pub rank: f32,
+    /// Whether the row's segment was searched only for a share of the hits, and this hit exceeds that
+    /// share. If the hit is still there once all are merged, the segment must be searched again alone.
+    pub exceeds_share: bool,
     /// Primary key.
     pub pk: Pk,
     /// When the row was written.

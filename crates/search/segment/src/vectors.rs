@@ -53,7 +53,8 @@ pub(crate) struct VectorColumn {
     /// Each row's range of elements, if the field is an array of vectors.
     lists: Option<Lists>,
     /// The 1-bit codes by which scans rule out rows, with or without an index. `None` for vectors
-    /// that have none or are read by ranges, and in a slice, which lasts only for one read.
+    /// that have none, and in a slice, which lasts only for one read. Vectors that are read by ranges keep
+    /// only their encoder here.
     signs: Option<SignCodes>,
 }
 

@@ -57,6 +57,10 @@ impl WireMessage for Vec<Vec<Hit>> {
         let mut rows: Vec<RowRef> = Vec::with_capacity(total);
         let mut groups = Vec::new();
         let mut elements = Vec::new();
+        let mut ranks = Vec::new();
+        let mut exceeding = Vec::new();
+        let has_own_rank = |hit: &Hit| hit.rank.to_bits() != hit.distance.to_bits();
+        let has_ranks = self.iter().flatten().any(has_own_rank);
         let grouped = self.iter().flatten().any(|hit| hit.group.is_some());
         for hits in self {
             let length = u32::try_from(hits.len());
@@ -64,13 +68,17 @@ impl WireMessage for Vec<Vec<Hit>> {
             for hit in hits {
                 let Hit {
                     distance,
+                    rank,
+                    exceeds_share,
                     pk,
                     ts,
                     row,
                     element,
                     group,
                 } = hit;
+                exceeding.extend(exceeds_share.then_some(distances.len() as u64));
                 distances.push(distance);
+                ranks.extend(has_ranks.then_some(rank));
                 match pk {
                     Pk::Int(int) => ints.push(int),
                     Pk::Str(string) => strings.push(string),
@@ -98,6 +106,8 @@ impl WireMessage for Vec<Vec<Hit>> {
             rows: Some(rows.into_wire()?),
             groups,
             elements,
+            ranks,
+            exceeding,
             work: Vec::new(),
             filter_steps: Vec::new(),
         })
@@ -112,6 +122,8 @@ impl WireMessage for Vec<Vec<Hit>> {
             rows,
             groups,
             elements,
+            ranks,
+            exceeding,
             work: _,
             filter_steps: _,
         } = wire;
@@ -141,17 +153,29 @@ impl WireMessage for Vec<Vec<Hit>> {
         if !elements.is_empty() && elements.len() != total {
             return Err(Malformed::new("elements", "not one for each hit"));
         }
+        if !ranks.is_empty() && ranks.len() != total {
+            return Err(Malformed::new("ranks", "not one for each hit"));
+        }
+        if !exceeding.is_sorted() || exceeding.last().is_some_and(|at| *at >= total as u64) {
+            return Err(Malformed::new(
+                "exceeding",
+                "not ascending positions of hits",
+            ));
+        }
+        let mut ranks = ranks.into_iter();
         let mut elements = elements.into_iter();
         let mut keys: Box<dyn Iterator<Item = Pk>> = match keys {
             PkList::Int(keys) => Box::new(keys.into_iter().map(Pk::Int)),
             PkList::Str(keys) => Box::new(keys.into_iter().map(Pk::Str)),
         };
         let mut groups = groups.into_iter().map(group_from_wire);
-        let mut hits = distances.into_iter().zip(timestamps).zip(rows);
+        let mut hits = distances.into_iter().zip(timestamps).zip(rows).zip(0..);
         let mut hit = || {
-            let ((distance, ts), row) = hits.next()?;
+            let (((distance, ts), row), at) = hits.next()?;
             Some(Hit {
                 distance,
+                rank: ranks.next().unwrap_or(distance),
+                exceeds_share: exceeding.binary_search(&at).is_ok(),
                 pk: keys.next()?,
                 ts: Timestamp(ts),
                 row,

@@ -193,6 +193,8 @@ fn row(row: u32) -> RowRef {
 pub(super) fn hits() -> HitLists {
     let hit = |n: u32| Hit {
         distance: n as f32 / 8.0,
+        rank: n as f32 / 8.0,
+        exceeds_share: false,
         pk: Pk::Int(n.into()),
         ts: Timestamp(4),
         row: row(n),

@@ -12,7 +12,7 @@ use holdfast_node_api::{
     placement::SegmentFilter,
     read::{HitLists, NodeSearch, ReadView},
 };
-use holdfast_segment::{SearchSpec, merge_hit_lists};
+use holdfast_segment::SearchSpec;
 use holdfast_types::{Failure, SegmentId};
 
 use super::{QueryRouter, RouterState, reads::Request};
@@ -21,9 +21,9 @@ use super::{QueryRouter, RouterState, reads::Request};
 const QUERIES_AT_ONCE: usize = 8;
 
 impl QueryRouter {
-    /// Whether the router chooses the segments of a search. Otherwise each node that is asked chooses
-    /// among its own.
-    pub(super) fn chooses_segments(&self, search: &NodeSearch) -> bool {
+    /// Whether the router may have to choose the segments of a search. A node that has a whole replica
+    /// chooses them itself.
+    fn chooses_segments(&self, search: &NodeSearch) -> bool {
         let view = &search.view;
         if !near_segments::applies_to(&search.spec) || !self.0.may_have_centroids(view) {
             return false;
@@ -35,8 +35,14 @@ impl QueryRouter {
             && !self.has_whole_replicas(view.collection)
     }
 
-    /// Runs a search for which the router [chooses the segments](Self::chooses_segments).
-    pub(super) async fn search_near(&self, search: &NodeSearch) -> Result<HitLists, Failure> {
+    /// Runs a search in the segments that the router chooses. `None` if it has none to choose.
+    pub(super) async fn search_near(
+        &self,
+        search: &NodeSearch,
+    ) -> Result<Option<HitLists>, Failure> {
+        if !self.chooses_segments(search) {
+            return Ok(None);
+        }
         // If there is no node, the ranking waits for one.
         if let Ok(nodes) = self.0.nodes() {
             self.0.refresh_lists(&search.view, &nodes);
@@ -55,19 +61,6 @@ struct SpreadSegments<'a> {
     view: &'a ReadView,
 }
 
-impl SpreadSegments<'_> {
-    fn request(&self, spec: &Arc<SearchSpec>, only: BTreeSet<SegmentId>) -> NodeSearch {
-        NodeSearch {
-            view: self.view.clone(),
-            segment_filter: SegmentFilter {
-                choices: Vec::new(),
-                only,
-            },
-            spec: Arc::clone(spec),
-        }
-    }
-}
-
 #[async_trait]
 impl near_segments::Segments for SpreadSegments<'_> {
     fn queries_at_once(&self) -> usize {
@@ -76,7 +69,11 @@ impl near_segments::Segments for SpreadSegments<'_> {
 
     async fn rank(&self, spec: Arc<SearchSpec>) -> Result<SegmentRanking, Failure> {
         let answers = self.router.ask(self.view, Request::Of(&[]), |node, _, _| {
-            let search = self.request(&spec, BTreeSet::new());
+            let search = NodeSearch {
+                view: self.view.clone(),
+                segment_filter: SegmentFilter::default(),
+                spec: Arc::clone(&spec),
+            };
             Some(async move { node.rank_segments(search).await }.boxed())
         });
         let ranking = answers.await?.pop();
@@ -88,19 +85,7 @@ impl near_segments::Segments for SpreadSegments<'_> {
         ids: BTreeSet<SegmentId>,
         spec: Arc<SearchSpec>,
     ) -> Result<HitLists, Failure> {
-        let needed: Vec<SegmentId> = ids.iter().copied().collect();
-        let found = self
-            .router
-            .ask(self.view, Request::Of(&needed), |node, _, share| {
-                let share = share.prepare();
-                let mut own = ids.clone();
-                own.retain(|id| share.contains(*id));
-                if own.is_empty() {
-                    return None;
-                }
-                let search = self.request(&spec, own);
-                Some(async move { node.search(search).await }.boxed())
-            });
-        Ok(merge_hit_lists(found.await?, &spec))
+        let hits = self.router.search_segments(self.view, ids, &spec).await?;
+        self.router.complete_shares(self.view, hits, &spec).await
     }
 }

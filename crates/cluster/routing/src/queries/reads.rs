@@ -29,6 +29,7 @@ use tokio::time::timeout;
 use super::{
     CALL_TIMEOUT, QueryRouter, RouterState,
     fan_out::{Call, FanOut},
+    parts::part_of,
     ranking::scramble,
     segment_lists::SEGMENTS_MAX,
     timed_out,
@@ -179,8 +180,8 @@ impl QueryRouter {
         request: &ReplicaSearch,
         lacks_fresh: impl Fn(&str) -> bool + Send + Sync,
     ) -> Result<(ReplicaHits, Option<Arc<str>>), Failure> {
-        if self.chooses_segments(&request.search) {
-            return Ok((only_hits(self.search_near(&request.search).await?), None));
+        if let Some(hits) = self.search_near(&request.search).await? {
+            return Ok((only_hits(hits), None));
         }
         let NodeSearch { view, spec, .. } = &request.search;
         let found = self
@@ -191,8 +192,11 @@ impl QueryRouter {
                     && !(request.with_fresh && lacks_fresh(&member.address));
                 let alone =
                     is_alone.then(|| (Arc::clone(&member.node), Arc::clone(&member.address)));
-                let mut request = request.clone();
-                request.search.segment_filter = segment_filter;
+                let request = ReplicaSearch {
+                    search: part_of(view, spec, segment_filter),
+                    with_fresh: request.with_fresh,
+                    fields: request.fields.clone(),
+                };
                 let found = async move {
                     let found = if is_alone {
                         node.search_replica(request).await?
@@ -203,19 +207,19 @@ impl QueryRouter {
                 };
                 Some(found.boxed())
             });
-        match <[_; 1]>::try_from(found.await?) {
-            Ok([(found, Some((node, address)))]) => {
-                self.0.with_health(&node, |health, now| {
-                    health.report(found.other_searches, now);
-                });
-                Ok((found, Some(address)))
-            }
-            Ok([(found, None)]) => Ok((found, None)),
-            Err(parts) => {
-                let lists = parts.into_iter().map(|(found, _)| found.hits);
-                Ok((only_hits(merge_hit_lists(lists.collect(), spec)), None))
-            }
+        let mut parts = found.await?;
+        if let [(found, Some((node, address)))] = &mut parts[..] {
+            self.0.with_health(node, |health, now| {
+                health.report(found.other_searches, now);
+            });
+            return Ok((std::mem::take(found), Some(Arc::clone(address))));
         }
+        let lists = parts.into_iter().map(|(found, _)| found.hits);
+        let hits = merge_hit_lists(lists.collect(), spec);
+        Ok((
+            only_hits(self.0.complete_shares(view, hits, spec).await?),
+            None,
+        ))
     }
 }
 
@@ -229,19 +233,16 @@ fn only_hits(hits: HitLists) -> ReplicaHits {
 #[async_trait]
 impl Reader for QueryRouter {
     async fn search(&self, search: NodeSearch) -> Result<HitLists, Failure> {
-        if self.chooses_segments(&search) {
-            return self.search_near(&search).await;
+        if let Some(hits) = self.search_near(&search).await? {
+            return Ok(hits);
         }
-        let found = self
-            .0
-            .ask(&search.view, Request::Search, |node, _, segment_filter| {
-                let search = NodeSearch {
-                    segment_filter,
-                    ..search.clone()
-                };
-                Some(async move { node.search(search).await }.boxed())
-            });
-        Ok(merge_hit_lists(found.await?, &search.spec))
+        let NodeSearch { view, spec, .. } = &search;
+        let found = self.0.ask(view, Request::Search, |node, _, share| {
+            let search = part_of(view, spec, share);
+            Some(async move { node.search(search).await }.boxed())
+        });
+        let hits = merge_hit_lists(found.await?, spec);
+        self.0.complete_shares(view, hits, spec).await
     }
 
     async fn query(&self, query: NodeQuery) -> Result<RowSet, Failure> {

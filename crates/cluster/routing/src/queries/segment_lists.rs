@@ -62,21 +62,20 @@ impl RouterState {
         (needed.len() <= SEGMENTS_MAX).then_some(needed)
     }
 
-    /// Whether a read probably has segments that were placed by their vectors. The list of any version
-    /// is good enough for this guess, on which no answer depends.
+    /// Whether a read may have segments that were placed by their vectors. That includes every read whose
+    /// lists are not known yet.
     pub(super) fn may_have_centroids(&self, view: &ReadView) -> bool {
         let lists: Vec<_> = self.with_states(view.collection, |states, _| {
-            let known = |part: &ShardView| states.lists.0.get(&part.shard)?.known.clone();
-            view.shards.iter().filter_map(known).collect()
+            let known = |part: &ShardView| {
+                let known = states.lists.0.get(&part.shard)?.known.clone();
+                known.filter(|(version, list)| *version == part.version && list.is_complete)
+            };
+            view.shards.iter().map(known).collect()
         });
         let is_read = concerns(view);
-        lists.iter().any(|(_, list)| {
-            !list.is_complete
-                || list
-                    .segments
-                    .iter()
-                    .any(|it| it.has_centroids && is_read(it))
-        })
+        let is_placed = |it: &ListedSegment| it.has_centroids && is_read(it);
+        let mut lists = lists.into_iter();
+        lists.any(|known| known.is_none_or(|(_, list)| list.segments.iter().any(is_placed)))
     }
 
     /// Requests the lists of a view's versions, unless they are known.

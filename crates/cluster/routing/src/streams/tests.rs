@@ -179,6 +179,8 @@ impl fake::StreamNode for Node {
         let hides_shards = self.state.lock().hides_shards;
         let hit = |shard: &ShardView| Hit {
             distance: shard.shard as f32,
+            rank: shard.shard as f32,
+            exceeds_share: false,
             pk: Self::key(shard.shard),
             ts: Timestamp(1),
             row: RowRef {

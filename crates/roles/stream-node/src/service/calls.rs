@@ -413,7 +413,7 @@ impl StreamNodeService {
 impl Reader for StreamNodeService {
     async fn search(&self, search: NodeSearch) -> Result<HitLists, Failure> {
         let segments = self.read(&search.view, search.spec.at).await?;
-        holdfast_scan::search(&self.node.components.pool, segments, &search.spec).await
+        holdfast_scan::search(&self.node.components.pool, segments, &search.spec, 0).await
     }
 
     async fn query(&self, query: NodeQuery) -> Result<RowSet, Failure> {

@@ -119,7 +119,7 @@ impl Search<'_> {
         }
         let column = ScannedColumn {
             data: *self.data,
-            codes: &index.signs,
+            codes: Some(&index.signs),
             allow: AllowedRows::Bits(&allowed),
             first: 0,
         };
@@ -132,7 +132,7 @@ impl Search<'_> {
         let wanted = Wanted {
             k: self.k,
             start,
-            bound: self.bound,
+            bound: f32::INFINITY,
             deviations: deviations(target.map(|it| it.recall)),
         };
         let before = self.distances.get();
@@ -147,7 +147,7 @@ impl Search<'_> {
         // Each row counts once, whichever of its codes were read.
         self.distances.set(before + allowed.count() as u64);
         let node_of = index.nodes();
-        let candidate = |Neighbor { row, distance }| Candidate {
+        let candidate = |(Neighbor { row, distance }, _)| Candidate {
             distance,
             node: node_of[row as usize],
         };
@@ -211,12 +211,17 @@ impl Comparer for ByCodes<'_> {
         })
     }
 
-    fn at_least(&self, distance: f32) -> f32 {
-        if distance < *self.start.start() {
-            f32::INFINITY
-        } else {
-            distance - margin_at(distance, self.by_codes)
+    fn at_least(&self, Neighbor { row, distance }: Neighbor) -> Option<f32> {
+        let search = self.search;
+        // A clipped code may be off by any amount.
+        if search
+            .blind_spots
+            .is_clipped(search.index.nodes()[row as usize])
+        {
+            return Some(f32::NEG_INFINITY);
         }
+        let is_too_near = distance < *self.start.start();
+        (!is_too_near).then(|| distance - margin_at(distance, self.by_codes))
     }
 
     fn at_most(&self, Neighbor { row, distance }: Neighbor) -> f32 {

@@ -82,6 +82,12 @@ impl SignCodes {
         &self.slot(metric).get_or_init(new).encoder
     }
 
+    /// The encoder for a metric, if [`Self::encoder`] has made one.
+    #[must_use]
+    pub fn known_encoder(&self, metric: Metric) -> Option<&Arc<SignEncoder>> {
+        self.slot(metric).get().map(|it| &it.encoder)
+    }
+
     /// Whether the codes of all rows are there.
     #[must_use]
     pub fn are_derived(&self, metric: Metric) -> bool {

@@ -108,8 +108,17 @@ impl SignEncoder {
     /// If the column is empty, or its vectors are binary or sparse.
     #[must_use]
     pub fn of_column(data: &VectorData<'_>, metric: Metric) -> Self {
-        let sample = (0..data.len()).step_by(data.len().div_ceil(CENTRE_SAMPLE));
+        let sample = Self::sample_of(data.len());
         Self::of_sample(&Vec::from_iter(sample.map(|row| (data, row))), metric)
+    }
+
+    /// The rows that [`Self::of_column`] reads of a column with this many. Given only those,
+    /// [`Self::of_first_rows`] makes the same encoder.
+    ///
+    /// # Panics
+    /// If there are no rows.
+    pub fn sample_of(rows: usize) -> impl Iterator<Item = usize> {
+        (0..rows).step_by(rows.div_ceil(CENTRE_SAMPLE))
     }
 
     /// An encoder from the first rows of these columns. Once there are enough, it stays the same

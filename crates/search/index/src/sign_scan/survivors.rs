@@ -30,9 +30,8 @@ pub(crate) trait Comparer {
     /// The distances of these rows, which ascend.
     fn distances(&self, rows: &[u32]) -> Result<Vec<f32>, Cancelled>;
 
-    /// The least real distance of a row that was compared with this result. Infinite if the row is
-    /// certainly not a hit.
-    fn at_least(&self, distance: f32) -> f32;
+    /// The least real distance of a compared row. `None` if the row is certainly not a hit.
+    fn at_least(&self, row: Neighbor) -> Option<f32>;
 
     /// The largest real distance of a compared row, which is not below `row.distance`. Infinite if
     /// the row may not be a hit, however near it is.
@@ -52,10 +51,8 @@ pub(crate) struct Wanted {
     pub(crate) deviations: f32,
 }
 
-/// The allowed rows that their codes do not rule out, in any order, with the comparer's distances.
-///
-/// Where codes are missing, the result also has rows that the comparer rules out. Nothing
-/// else depends on that.
+/// The allowed rows that neither their codes nor the comparer rule out, ascending. Each has the comparer's
+/// distance, and its least distance. The result does not depend on which codes are stored.
 pub(crate) fn survivors<C: Comparer>(
     columns: &[ScannedColumn<'_>],
     encoder: &Arc<SignEncoder>,
@@ -63,19 +60,20 @@ pub(crate) fn survivors<C: Comparer>(
     wanted: Wanted,
     comparer: &C,
     cancel: &Cancel,
-) -> Result<Vec<Neighbor>, Cancelled> {
+) -> Result<Vec<(Neighbor, f32)>, Cancelled> {
     let count = |column: &ScannedColumn<'_>| column.allow.count(column.data.len());
     let passing = columns.iter().map(count).sum();
     let Some(query) = &encoder.query(query, wanted.deviations) else {
-        return compare_all(columns, comparer);
+        let rows = compare_all(columns, comparer)?.into_iter();
+        return Ok(rows.map(|row| (row, f32::NEG_INFINITY)).collect());
     };
     let mut estimated = Estimated::new(query, wanted, passing);
     let mut without_codes = Vec::new();
     for column in columns {
-        let table = match count(column) {
-            ..ESTIMATED_MIN => None,
-            rows => {
-                let codes = column.codes.by(encoder);
+        let table = match (column.codes, count(column)) {
+            (None, _) | (_, ..ESTIMATED_MIN) => None,
+            (Some(codes), rows) => {
+                let codes = codes.by(encoder);
                 codes.derive(&column.data, rows / C::SCANNED_PER_DERIVED, cancel)?
             }
         };
@@ -101,19 +99,20 @@ pub(crate) fn survivors<C: Comparer>(
         let open = estimated.take_up_to(ranking.end());
         ranking.compare_in_rounds(open)?;
     }
-    let mut others = compare_all(&without_codes, comparer)?;
-    ranking.rank_nearest(&mut others, query, cancel, |row, code| {
+    let others = compare_all(&without_codes, comparer)?;
+    ranking.rank_nearest(others, query, cancel, |row, code| {
         let column = column_of(columns, row);
         let row = (row - column.first) as usize;
-        match column.codes.table(encoder.metric()) {
+        match column.codes.and_then(|it| it.table(encoder.metric())) {
             Some(table) => code.copy_from_slice(table.code(row)),
             None => encoder.encode(&column.data, row, code),
         }
     })?;
     let end = ranking.end();
-    let kept = ranking.compared.iter().filter(|(_, least)| *least <= end);
-    others.extend(kept.map(|(row, _)| *row));
-    Ok(others)
+    let mut kept = ranking.compared;
+    kept.retain(|&(row, least)| least <= end && comparer.at_least(row).is_some_and(|it| it <= end));
+    kept.sort_unstable_by_key(|(row, _)| row.row);
+    Ok(kept)
 }
 
 /// All allowed rows of these columns, with their distances.
@@ -189,18 +188,18 @@ impl<C: Comparer> Ranking<'_, C> {
         }
     }
 
-    /// Takes the possible hits out of `rows`, which were compared without their codes, and ranks them.
+    /// Ranks the possible hits among `rows`, which were compared without their codes.
     /// `write_code` gets a row and the place for its code.
     fn rank_nearest(
         &mut self,
-        rows: &mut Vec<Neighbor>,
+        mut rows: Vec<Neighbor>,
         query: &Query,
         cancel: &Cancel,
         write_code: impl Fn(u32, &mut [Chunk]),
     ) -> Result<(), Cancelled> {
         let comparer = self.comparer;
         let mut nearest = Selection::new(self.wanted.k, rows.len());
-        for &row in &*rows {
+        for &row in &rows {
             if row.distance <= nearest.cutoff() {
                 let distance = comparer.at_most(row);
                 nearest.offer(Neighbor { distance, ..row });
@@ -210,8 +209,8 @@ impl<C: Comparer> Ranking<'_, C> {
         let mut reach = nearest.last_distance().unwrap_or(f32::INFINITY);
         loop {
             reach = reach.min(self.end());
-            let limit = reach.min(f32::MAX);
-            let is_near = |row: &mut Neighbor| comparer.at_least(row.distance) <= limit;
+            let is_near =
+                |row: &mut Neighbor| comparer.at_least(*row).is_some_and(|it| it <= reach);
             let near = Vec::from_iter(rows.extract_if(.., is_near));
             for block in near.chunks(ROWS) {
                 cancel.check()?;

@@ -101,7 +101,7 @@ impl<'a> Rows<'a> {
         let columns = self.columns.iter().zip(&allowed).enumerate();
         let columns = columns.map(|(at, ((data, codes), allowed))| ScannedColumn {
             data: *data,
-            codes,
+            codes: Some(codes),
             allow: AllowedRows::Bits(allowed),
             first: (at * each) as u32,
         });
@@ -116,7 +116,8 @@ impl<'a> Rows<'a> {
             read_ahead: &|rows| self.compared.update(|sum| sum + rows.len()),
             cancel: &self.cancel,
         };
-        scan.run(&QueryVector::F32(query.to_vec())).unwrap()
+        let hits = scan.run(&QueryVector::F32(query.to_vec())).unwrap();
+        hits.iter().map(|hit| hit.neighbor).collect()
     }
 
     fn exact(&self, query: &[f32], k: usize, asked: Asked) -> Vec<Neighbor> {

@@ -211,7 +211,7 @@ fn scans_without_an_index_reach_their_target() {
         for metric in [Metric::L2, Metric::Ip, Metric::Cosine] {
             let column = ScannedColumn {
                 data,
-                codes: &SignCodes::default(),
+                codes: Some(&SignCodes::default()),
                 allow: AllowedRows::All,
                 first: 0,
             };
@@ -227,7 +227,10 @@ fn scans_without_an_index_reach_their_target() {
             };
             let ours = recall(&set, &exact_hits(&set, &data, metric, k), k, |query| {
                 let hits = scan.run(&QueryVector::F32(query.to_vec()));
-                hits.expect("no cancel").iter().map(|hit| hit.row).collect()
+                hits.expect("no cancel")
+                    .iter()
+                    .map(|hit| hit.neighbor.row)
+                    .collect()
             });
             if ours < f64::from(TARGET) {
                 failures.push(format!("{name} by {metric}: {ours:.3}"));

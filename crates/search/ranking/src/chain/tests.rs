@@ -105,6 +105,8 @@ fn check(ops: Vec<wire::FunctionChainOp>, rows: &[(i64, f32, Option<f64>)], expe
     let hits = rows.iter().map(|(key, score, price)| {
         let hit = Hit {
             distance: 0.0,
+            rank: 0.0,
+            exceeds_share: false,
             pk: Pk::Int(*key),
             ts: Timestamp(1),
             row: RowRef {
@@ -205,6 +207,8 @@ fn a_row_without_a_score_is_an_error() {
     .unwrap();
     let hit = Hit {
         distance: 0.0,
+        rank: 0.0,
+        exceeds_share: false,
         pk: Pk::Int(7),
         ts: Timestamp(1),
         row: RowRef {

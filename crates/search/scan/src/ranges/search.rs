@@ -23,7 +23,7 @@ const QUERIES_MAX: usize = 16;
 /// Maximum candidates of the query vectors that are searched at a time, about 12 MiB.
 const CANDIDATES_MAX: usize = 1 << 20;
 
-/// A unit of search work: a whole segment, or a row range of a segment that is scanned exactly.
+/// A unit of search work: a whole segment, or a row range of a segment that is scanned.
 #[derive(Clone)]
 struct Part {
     segment: Arc<SealedSegment>,
@@ -33,7 +33,7 @@ struct Part {
 }
 
 /// Searches segments, fetching blocks as needed. Each comes with the number of its wave.
-/// `rows_searched` is the number of rows in all segments, including segments that were pruned.
+/// `rows_searched` is the number of rows in all segments of the whole search.
 pub(crate) async fn search(
     pool: &CpuPool,
     segments: Vec<(usize, Arc<SealedSegment>)>,

@@ -98,7 +98,7 @@ fn a_query_whose_bound_was_too_near_is_searched_again() {
         ..spec(2, 2)
     });
     let pool = CpuPool::new(1).unwrap();
-    let found = futures::executor::block_on(search(&pool, segments.to_vec(), &spec)).unwrap();
+    let found = futures::executor::block_on(search(&pool, segments.to_vec(), &spec, 0)).unwrap();
     let keys = |hits: &Vec<Hit>| Vec::from_iter(hits.iter().map(|it| it.pk.clone()));
     let expected = [[2, 3], [1, 4]].map(|keys| keys.map(Pk::Int));
     assert_eq!(Vec::from_iter(found.iter().map(keys)), expected);

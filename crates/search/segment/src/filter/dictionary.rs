@@ -38,6 +38,7 @@ use holdfast_index::SpareMemory;
 pub(crate) use self::{
     cache::{ColumnParts, Dictionaries, Source},
     groups::GroupingRound,
+    plan::lists_rows_of,
 };
 use self::{codes::CodeSet, lookup::Lookup, signatures::Signatures};
 use super::operand::Scalar;

@@ -8,8 +8,8 @@ use std::{
     },
 };
 
-use arrow_array::{ArrayRef, Int64Array, RecordBatch, UInt64Array};
-use arrow_select::concat::concat;
+use arrow_array::{ArrayRef, Int64Array, RecordBatch, UInt32Array, UInt64Array};
+use arrow_select::{concat::concat, take::take};
 use holdfast_expr::Predicate;
 use holdfast_index::{BitSet, Cancel, FlatCodes};
 use holdfast_types::{
@@ -248,16 +248,20 @@ impl Chunk {
         }
     }
 
-    /// Returns `rows` without the full groups of a round, as far as dictionaries know their rows.
+    /// Returns `rows` without the full groups of a round.
     pub(super) fn outside_groups(
         &self,
         schema: &CollectionSchema,
-        round: GroupingRound<'_>,
+        round: &GroupingRound<'_>,
         mut rows: BitSet,
         cancel: &Cancel,
     ) -> Result<BitSet, SegmentError> {
-        self.dictionaries
-            .remove_full_groups(round, schema, &self.scalars, &mut rows, cancel)?;
+        let gather = |field, rows: &[u32]| {
+            let column = fields::column(&self.scalars, schema, field)?;
+            Ok(take(&column, &UInt32Array::from(rows.to_vec()), None)?)
+        };
+        let source = (&self.dictionaries, &self.scalars as _);
+        round.remove_full_groups(source, &gather, schema, &mut rows, cancel)?;
         Ok(rows)
     }
 

@@ -3,7 +3,7 @@
 use std::{borrow::Cow, cell::Cell, sync::Arc, time::Duration};
 
 use holdfast_index::{
-    AllowedRows, BATCH_QUERIES, BitSet, Cancel, FlatCodes, Neighbor, QueryVector,
+    AllowedRows, BATCH_QUERIES, BitSet, Cancel, FlatCodes, Neighbor, QueryVector, RankedNeighbor,
 };
 use holdfast_types::CollectionSchema;
 
@@ -31,21 +31,20 @@ struct SearchedChunk<'a> {
 }
 
 impl SearchedChunk<'_> {
-    /// The allowed vectors for a search of `k` rows that needs no more rows of the groups `full`.
+    /// The allowed vectors for a search that needs no more rows of the groups `full`.
     fn outside_groups(
         &self,
         schema: &CollectionSchema,
         spec: &SearchSpec,
         full: &[GroupValue],
-        k: usize,
         cancel: &Cancel,
     ) -> Result<Cow<'_, BitSet>, SegmentError> {
-        let Some(round) = GroupingRound::of(spec, self.column, full, k) else {
+        let Some(round) = GroupingRound::of(spec, self.column, full) else {
             return Ok(Cow::Borrowed(&self.positions));
         };
         let rows = self
             .chunk
-            .outside_groups(schema, round, self.rows.clone(), cancel)?;
+            .outside_groups(schema, &round, self.rows.clone(), cancel)?;
         Ok(Cow::Owned(
             self.column.allowed_positions(&rows).into_owned(),
         ))
@@ -68,7 +67,7 @@ struct Round<'a> {
     spec: &'a SearchSpec,
     query: &'a QueryVector,
     k: usize,
-    /// Rows beyond this distance may be left out.
+    /// Rows whose rank is beyond this may be left out.
     bound: f32,
     parts: &'a [SearchedChunk<'a>],
     /// The allowed vectors of each part.
@@ -78,7 +77,7 @@ struct Round<'a> {
 
 impl Round<'_> {
     /// `chunks` are all chunks of the segment, also those without allowed rows.
-    fn by_signs(&self, chunks: &[Arc<Chunk>]) -> Result<Vec<Neighbor>, SegmentError> {
+    fn by_signs(&self, chunks: &[Arc<Chunk>]) -> Result<Vec<RankedNeighbor>, SegmentError> {
         let spec = self.spec;
         let columns = chunks.iter().filter_map(|chunk| chunk.vectors(spec.field));
         let Some(first) = columns.clone().next() else {
@@ -93,7 +92,7 @@ impl Round<'_> {
         scan.nearest(encoder, self.query, wanted, &|_| {}, self.cancel)
     }
 
-    fn exactly(&self) -> Result<Vec<Neighbor>, SegmentError> {
+    fn exactly(&self) -> Result<Vec<RankedNeighbor>, SegmentError> {
         let Self {
             spec,
             query,
@@ -119,7 +118,7 @@ impl Round<'_> {
                 within = within.up_to(last.distance);
             }
         }
-        Ok(found)
+        Ok(found.into_iter().map(RankedNeighbor::from).collect())
     }
 }
 
@@ -227,10 +226,10 @@ impl GrowingSegment {
             }
         }
         for (at, (query, of_batch)) in spec.queries.iter().zip(batch).enumerate() {
-            let nearest = |k: usize, full: &[GroupValue]| -> Result<Vec<Neighbor>, SegmentError> {
+            let nearest = |k: usize, full: &[GroupValue]| -> Result<_, SegmentError> {
                 let positions = searched
                     .iter()
-                    .map(|part| part.outside_groups(&schema, spec, full, k, cancel))
+                    .map(|part| part.outside_groups(&schema, spec, full, cancel))
                     .collect::<Result<Vec<_>, _>>()?;
                 let passing = positions.iter().map(|it| it.count()).sum();
                 distances.update(|sum| sum + passing);
@@ -249,13 +248,16 @@ impl GrowingSegment {
                     round.exactly()
                 }
             };
-            let found = match &spec.group_by {
-                None if is_batch => of_batch.into_iter().map(|n| (n, None)).collect(),
-                None => nearest(spec.top_k, &[])?
-                    .into_iter()
-                    .map(|n| (n, None))
-                    .collect(),
+            let hits = |rows| self.hits(&chunks, rows);
+            answers.push(match &spec.group_by {
+                None if is_batch => {
+                    numbering.hits(of_batch.into_iter().map(|n| (n, None)).collect(), hits)?
+                }
+                None => numbering.ranked_hits(&nearest(spec.top_k, &[])?, hits)?,
                 Some(group_by) => {
+                    let nearest = |k, full: &[GroupValue]| {
+                        Ok(nearest(k, full)?.iter().map(|it| it.neighbor).collect())
+                    };
                     let groups = |numbers: &[u32]| {
                         let rows = numbering.rows(numbers);
                         grouping::groups_of(group_by, |field| {
@@ -264,10 +266,9 @@ impl GrowingSegment {
                     };
                     let found =
                         grouping::grouped(group_by, spec.top_k, total, cancel, nearest, groups)?;
-                    found.into_iter().map(|(n, g)| (n, Some(g))).collect()
+                    numbering.hits(found.into_iter().map(|(n, g)| (n, Some(g))).collect(), hits)?
                 }
-            };
-            answers.push(numbering.hits(found, |rows| self.hits(&chunks, rows))?);
+            });
         }
         let work = SearchWork {
             segment: self.id,

@@ -2,8 +2,8 @@
 //! beam.
 //!
 //! A segment with a tenth of the rows usually has about a tenth of the hits, and reaches the recall
-//! target for those with a narrower beam. If it turns out to have many more, it is searched again
-//! for the full `top_k`.
+//! target for those with a narrower beam. If it turns out to have many more, its hits
+//! [say so](crate::Hit::exceeds_share), and it is searched again for the full `top_k`.
 
 use std::ops::Bound;
 
@@ -17,12 +17,12 @@ const DEVIATIONS: f64 = 2.0;
 pub(super) struct Beam {
     /// The number of hits for which the segment must reach the recall target.
     pub(super) limit: usize,
-    /// The beam is too narrow if the segment has this many of the hits. May be more than `top_k`.
-    pub(super) hits_max: usize,
+    /// The beam is too narrow if the segment has more of the hits than this. May be more than `top_k`.
+    pub(super) share: usize,
 }
 
 impl Beam {
-    /// Returns the share for a segment that has `rows` of the `rows_searched` live rows. `None` if
+    /// Returns the share for a segment that has `rows` of the `rows_searched` stored rows. `None` if
     /// the segment must be searched for the full `top_k`.
     ///
     /// A filtered search always gets `None`, because the passing rows of the other segments are not
@@ -40,14 +40,14 @@ impl Beam {
         Some(Self {
             // Given one hit in this segment, `share` of the other hits are expected here too.
             limit: 1 + (share * spec.top_k.saturating_sub(1) as f64).round() as usize,
-            hits_max: part(spec.top_k, share) + 1,
+            share: part(spec.top_k, share),
         })
     }
 
     /// How many rows a graph returns with this share, and for how many it must reach the recall target.
     pub(super) fn limits(beam: Option<Self>, spec: &SearchSpec) -> (usize, usize) {
         let k = spec.top_k;
-        beam.map_or((k, k), |beam| (beam.hits_max.min(k), beam.limit))
+        beam.map_or((k, k), |beam| ((beam.share + 1).min(k), beam.limit))
     }
 }
 

@@ -12,12 +12,12 @@ use std::{cell::Cell, ops::Range, time::Duration};
 
 use ahash::{AHashMap, AHashSet};
 use holdfast_index::{
-    AllowedRows, Cancel, DistanceRange, Estimates, IvfSearch, ListQuery, Neighbor, QueryVector,
+    AllowedRows, Cancel, DistanceRange, IvfSearch, ListQuery, Neighbor, QueryVector,
 };
 
 use super::{
-    Candidates, Prefetch, SealedSegment, beam, indexes::VectorIndex, plan::nprobe,
-    visibility::RowSet,
+    Candidates, Prefetch, SealedSegment, beam, candidates::CandidateList, indexes::VectorIndex,
+    plan::nprobe, visibility::RowSet,
 };
 use crate::{
     Hit, Method, SearchSpec, SearchWork, SegmentError,
@@ -65,7 +65,7 @@ impl SealedSegment {
     ) -> Result<(Vec<Vec<Hit>>, SearchWork), SegmentError> {
         let found = self.list_candidates(spec, Scope::Share(1.0), prefetch, cancel)?;
         let hits = found.lists.into_iter().map(|list| {
-            let rows = list.exact.into_iter().map(|row| (row, None));
+            let rows = list.compared.into_iter().map(|it| (it.neighbor, None));
             self.core.hits(rows.collect())
         });
         Ok((all(hits)?, found.work))
@@ -109,13 +109,16 @@ impl SealedSegment {
             }
         };
         let index = index.filter(|_| !spec.params.exact && !rows.is_empty() && spec.top_k > 0);
+        let passing = column.count(&rows);
         let search = ListSearch {
             spec,
             column,
-            passing: column.count(&rows),
+            passing,
             rows,
             elements: match (index, allowed.some()) {
-                (Some(_), Some(bits)) => RowSet::Some(elements_of(column.lists, bits).into()),
+                (Some(_), Some(bits)) if passing < vectors.positions() => {
+                    RowSet::Some(elements_of(column.lists, bits).into())
+                }
                 _ => RowSet::All,
             },
             index,
@@ -123,20 +126,13 @@ impl SealedSegment {
             prefetch,
             cancel,
             work: Cell::new((Method::Skipped, 0)),
-            has_used_index: Cell::new(false),
         };
         let dim = field.dim.unwrap_or(0) as usize;
         let queries = spec.queries.iter();
         let lists = all(queries.map(|list| search.nearest(&ListQuery::new(list, dim, metric))))?;
         let (method, distances) = search.work.get();
-        let is_divided = share < 1.0 && search.has_used_index.get();
         Ok(Candidates {
-            lists: lists.into_iter().map(Estimates::from).collect(),
-            hits_max: if is_divided {
-                beam::part(spec.top_k, share) + 1
-            } else {
-                usize::MAX
-            },
+            lists,
             work: SearchWork {
                 segment: self.core.id,
                 is_growing: false,
@@ -187,15 +183,13 @@ struct ListSearch<'a> {
     cancel: &'a Cancel,
     /// The most expensive method so far, and the number of distances.
     work: Cell<(Method, u64)>,
-    /// Whether the hits of any list may be inexact.
-    has_used_index: Cell<bool>,
 }
 
 impl ListSearch<'_> {
     /// The nearest rows for one list.
-    fn nearest(&self, query: &ListQuery) -> Result<Vec<Neighbor>, SegmentError> {
+    fn nearest(&self, query: &ListQuery) -> Result<CandidateList, SegmentError> {
         if self.rows.is_empty() {
-            return Ok(Vec::new());
+            return Ok(CandidateList::default());
         }
         let k = self.spec.top_k;
         let params = &self.spec.params;
@@ -216,13 +210,18 @@ impl ListSearch<'_> {
                 None => self.settled(query, &ranked, first)?,
             };
             if let Some(hits) = hits {
-                self.has_used_index.set(true);
-                return Ok(hits);
+                return Ok(CandidateList {
+                    share: (self.share < 1.0).then(|| beam::part(k, self.share)),
+                    ..hits.into()
+                });
             }
             neighbours = neighbours.max(1).saturating_mul(WIDENING);
         }
         self.count(Method::ExactScan, self.passing * query.vectors().len());
-        self.column.nearest(query, &self.rows, k, self.cancel)
+        Ok(self
+            .column
+            .nearest(query, &self.rows, k, self.cancel)?
+            .into())
     }
 
     /// Whether retrieving `neighbours` per query vector and scoring `candidates` rows is much

@@ -5,7 +5,7 @@ use holdfast_index::{BATCH_QUERIES, HnswEffort, IvfIndex, is_too_small_for_index
 
 use super::{SealedSegment, beam::Beam, indexes::VectorIndex, visibility::RowSet};
 use crate::{
-    BoundUse, SearchParams, SearchSpec,
+    SearchParams, SearchSpec,
     vectors::{LazyCodes, UNDERIVED_COST, VectorColumn},
 };
 
@@ -75,7 +75,7 @@ impl SealedSegment {
                 column.lists_cost(index.lists(), scanned.min(vectors), spec.top_k)
             }
             Plan::Index(VectorIndex::Hnsw(graph)) => {
-                let (wanted, limit) = Beam::limits(Beam::of(spec, live, rows_searched), spec);
+                let (wanted, limit) = Beam::limits(Beam::of(spec, rows, rows_searched), spec);
                 let filtered = (passing < rows).then_some(passing.min(vectors));
                 let effort = graph_effort(spec, limit);
                 let choice = graph.stored().choose(wanted, effort, filtered);
@@ -103,16 +103,10 @@ impl SealedSegment {
         (spec.queries.len() <= BATCH_QUERIES / 2).then(|| &self.codes[at])
     }
 
-    /// How a search of this segment gains from the bounds of others.
+    /// Whether a search has no index to use in this segment, and so gains from [`crate::Bounds`].
     #[must_use]
-    pub fn bound_use(&self, spec: &SearchSpec) -> BoundUse {
-        match self.index_of_search(spec).filter(|_| !spec.params.exact) {
-            None => BoundUse::Scan,
-            Some(VectorIndex::Hnsw(_)) => BoundUse::Graph,
-            Some(VectorIndex::Ivf(_) | VectorIndex::Sparse(_) | VectorIndex::MinHash(..)) => {
-                BoundUse::None
-            }
-        }
+    pub fn is_scanned(&self, spec: &SearchSpec) -> bool {
+        spec.params.exact || self.index_of_search(spec).is_none()
     }
 
     pub(super) fn index_of_search(&self, spec: &SearchSpec) -> Option<&VectorIndex> {

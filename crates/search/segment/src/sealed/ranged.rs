@@ -91,15 +91,15 @@ impl SealedSegment {
         self.core.scalars.is_ranged()
     }
 
-    /// Splits an exact search over vectors that are read by ranges into row ranges of about `bytes`
+    /// Splits a scan of vectors that are read by ranges into row ranges of about `bytes`
     /// each, for [`Self::search_part`]. Empty for any other search.
     #[must_use]
     pub fn parts_of_search(&self, spec: &SearchSpec, bytes: usize) -> Vec<Range<usize>> {
         let metric = spec.metric.of_vectors();
         let is_usable = |index: &Arc<OpenIndex>| index.vectors(spec.field, metric).is_some();
-        let is_exact = spec.params.exact || !self.indexes.iter().any(is_usable);
+        let is_scan = spec.params.exact || !self.indexes.iter().any(is_usable);
         match self.core.vectors(spec.field) {
-            Ok(column) if is_exact && spec.group_by.is_none() => column.parts(bytes),
+            Ok(column) if is_scan && spec.group_by.is_none() => column.parts(bytes),
             _ => Vec::new(),
         }
     }
@@ -169,7 +169,6 @@ impl Candidates {
         Self {
             lists: vec![self.lists[query].clone()],
             work,
-            ..*self
         }
     }
 }
@@ -185,7 +184,11 @@ pub fn blocks_of_likely_hits<'a>(
     let mut rows: Vec<(f32, &SealedSegment, u32)> = Vec::new();
     for (segment, candidates) in segments {
         let list = &candidates.lists[query];
-        rows.extend(list.exact.iter().map(|x| (x.distance, segment, x.row)));
+        rows.extend(
+            list.compared
+                .iter()
+                .map(|x| (x.rank, segment, x.neighbor.row)),
+        );
         rows.extend(list.estimated.iter().map(|x| (x.distance, segment, x.row)));
     }
     rows.sort_unstable_by(|a, b| a.0.total_cmp(&b.0));

@@ -11,6 +11,7 @@ use holdfast_types::Metric;
 use super::{
     Candidates, Prefetch, SealedSegment,
     beam::Beam,
+    candidates::CandidateList,
     indexes::VectorIndex,
     max_sim::Scope,
     plan::{Plan, passing_vectors},
@@ -19,9 +20,16 @@ use super::{
 };
 use crate::{
     Bounds, FilterMethod, GroupValue, Hit, SearchSpec, SearchWork, SegmentError, TermSpec,
-    by_element::Numbering, error::all, explain::FilterTrace, filter::dictionary::GroupingRound,
-    grouping, rows, vectors::VectorColumn,
+    by_element::Numbering,
+    error::all,
+    explain::FilterTrace,
+    filter::dictionary::{GroupingRound, Source},
+    grouping, rows,
+    vectors::VectorColumn,
 };
+
+/// The hits of each query vector, unless too few of its nearest rows pass, and the work that this took.
+type PostFiltered = (Vec<Option<CandidateList>>, SearchWork);
 
 impl SealedSegment {
     /// The nearest rows for each query vector, nearest first. With `group_by`, the rows of a group
@@ -102,8 +110,7 @@ impl SealedSegment {
         Ok((answers, self.work_of(&search)))
     }
 
-    /// The `k` nearest rows of a grouping search. Leaves out the groups `full` if dictionaries know
-    /// their rows.
+    /// The `k` nearest rows of a grouping search. Leaves out rows of the groups `full`.
     fn nearest_outside(
         &self,
         full: &[GroupValue],
@@ -117,13 +124,14 @@ impl SealedSegment {
             cancel,
             ..
         } = *search;
-        let Some(round) = GroupingRound::of(spec, column, full, k) else {
+        let Some(round) = GroupingRound::of(spec, column, full) else {
             return search.nearest(query, k);
         };
         let core = &*self.core;
         let mut rows = search.allowed.clone().into_bits(self.len());
-        core.dictionaries
-            .remove_full_groups(round, &self.schema(), core, &mut rows, cancel)?;
+        let gather = |field, rows: &[u32]| core.gather(field, rows);
+        let source = (&core.dictionaries, core as &dyn Source);
+        round.remove_full_groups(source, &gather, &self.schema(), &mut rows, cancel)?;
         if rows.count() == search.allowed.count(self.len()) {
             return search.nearest(query, k);
         }
@@ -140,7 +148,7 @@ impl SealedSegment {
         Ok(found)
     }
 
-    /// Like [`Self::candidates`], by comparing all allowed rows of one of [`Self::parts_of_search`].
+    /// Like [`Self::candidates`], by scanning the allowed rows of one of [`Self::parts_of_search`].
     ///
     /// # Errors
     /// As [`Self::search`].
@@ -157,27 +165,30 @@ impl SealedSegment {
         let field = rows::check_search(&schema, spec)?;
         let column = self.core.vectors_or_null(field)?;
         let allowed = self.allowed_vectors(spec, &column, cancel)?;
-        let passed = passing_vectors(&column, &allowed) as u64;
+        let passed = passing_vectors(&column, &allowed);
         let mut bits = BitSet::new(column.len());
         part.for_each(|row| bits.set(row));
         if let Some(allowed) = allowed.some() {
             bits.and(allowed);
         }
-        let search =
-            VectorSearch::new(spec, &column, RowSet::Some(bits.into()), Plan::Flat, cancel);
+        let search = VectorSearch {
+            passing_in_segment: passed,
+            ..VectorSearch::new(spec, &column, RowSet::Some(bits.into()), Plan::Flat, cancel)
+        };
+        // All query vectors need the same blocks, so the first error names them all.
+        let scan = |query| search.candidates(query, None, f32::INFINITY, &|_| {});
         Ok(Candidates {
-            lists: search.flat_batch()?,
-            hits_max: usize::MAX,
+            lists: spec.queries.iter().map(scan).collect::<Result<_, _>>()?,
             work: SearchWork {
-                passed,
+                passed: passed as u64,
                 ..self.work_of(&search)
             },
         })
     }
 
     /// The first step of a search without `group_by`: the rows that may be hits, for
-    /// [`crate::best_of_candidates`]. `rows_searched` is the number of live rows in all segments of the
-    /// search. Rows beyond `bounds` may be left out.
+    /// [`crate::best_of_candidates`]. `rows_searched` is the number of stored rows in all segments of the
+    /// search, on whichever nodes they are. Rows beyond `bounds` may be left out.
     ///
     /// # Errors
     /// As [`Self::search`].
@@ -196,16 +207,19 @@ impl SealedSegment {
         let schema = self.schema();
         let field = rows::check_search(&schema, spec)?;
         let column = self.core.vectors_or_null(field)?;
-        if let Some(found) = self.post_filtered(spec, &column, prefetch, cancel)? {
-            return Ok(found);
-        }
+        let (mut lists, earlier) = match self.post_filtered(spec, &column, prefetch, cancel)? {
+            Some((lists, work)) if lists.iter().all(Option::is_some) => {
+                let lists = lists.into_iter().flatten().collect();
+                return Ok(Candidates { lists, work });
+            }
+            Some((lists, work)) => (lists, Some(work)),
+            None => (Vec::new(), None),
+        };
         let allowed = self.allowed_vectors(spec, &column, cancel)?;
         let passing = passing_vectors(&column, &allowed);
         let plan = self.plan_among(spec, column.positions(), passing, rows_searched);
         let beam = match plan {
-            Plan::Index(VectorIndex::Hnsw(_)) => {
-                Beam::of(spec, self.len() - self.deleted(), rows_searched)
-            }
+            Plan::Index(VectorIndex::Hnsw(_)) => Beam::of(spec, self.len(), rows_searched),
             Plan::Index(_) | Plan::Flat | Plan::Nothing => None,
         };
         let mut search = VectorSearch::new(spec, &column, allowed, plan, cancel);
@@ -214,36 +228,41 @@ impl SealedSegment {
             search.prefetch = if_needed(prefetch);
         }
         search.prepare_scan(self.flat_codes(spec), prefetch);
-        let lists = spec.queries.iter().enumerate();
-        let lists =
-            lists.map(|(at, query)| search.candidates(query, beam, bounds.of(at), prefetch));
+        if let Some(work) = earlier {
+            search.count(work.method, work.distances);
+        }
+        let of_query = |(at, query)| match lists.get_mut(at).and_then(Option::take) {
+            Some(list) => Ok(list),
+            None => search.candidates(query, beam, bounds.of(at), prefetch),
+        };
+        let is_batch = matches!(search.plan, Plan::Flat)
+            && !scans_signs
+            && !column.is_windowed()
+            && search.codes.is_none()
+            && earlier.is_none();
         Ok(Candidates {
-            lists: match search.plan {
-                Plan::Flat if !scans_signs && !column.is_windowed() && search.codes.is_none() => {
-                    search.flat_batch()?
-                }
-                _ => all(lists)?,
+            lists: if is_batch {
+                search.flat_batch()?
+            } else {
+                all(spec.queries.iter().enumerate().map(of_query))?
             },
-            hits_max: beam.map_or(usize::MAX, |beam| beam.hits_max),
             work: self.work_of(&search),
         })
     }
 
-    /// The hits of a search whose slow conditions are tested only on the nearest rows. `None` if that
-    /// does not pay.
+    /// Searches the index without the slow conditions of the filter, and tests those only on the nearest
+    /// rows. `None` if that does not pay for any query vector.
     fn post_filtered(
         &self,
         spec: &SearchSpec,
         column: &VectorColumn,
         prefetch: Prefetch<'_>,
         cancel: &Cancel,
-    ) -> Result<Option<Candidates>, SegmentError> {
-        let is_exact = || {
-            let plan = self.plan(spec, column, &RowSet::All);
-            VectorSearch::new(spec, column, RowSet::All, plan, cancel).is_exact()
-        };
-        let may_pay = spec.filter.is_some() && column.lists().is_none() && !is_exact();
-        let Some(filter) = may_pay.then(|| self.post_filter(spec, cancel)).flatten() else {
+    ) -> Result<Option<PostFiltered>, SegmentError> {
+        if column.lists().is_some() || self.is_scanned(spec) {
+            return Ok(None);
+        }
+        let Some(filter) = self.post_filter(spec, cancel)? else {
             return Ok(None);
         };
         let trace = FilterTrace::sealed(spec, self.id());
@@ -254,31 +273,19 @@ impl SealedSegment {
             trace,
             cancel,
         )?;
-        let allowed = filter.narrow(allowed);
-        let plan = self.plan(spec, column, &allowed);
-        let mut search = VectorSearch::new(spec, column, allowed, plan, cancel);
-        if search.is_exact() {
+        let plan @ Plan::Index(_) = self.plan(spec, column, &allowed) else {
             return Ok(None);
-        }
+        };
+        let mut search = VectorSearch::new(spec, column, allowed, plan, cancel);
         search.prefetch = if_needed(prefetch);
-        let mut lists = Vec::new();
-        for query in spec.queries.iter() {
-            match filter.hits(search.passing, |k| search.nearest(query, k))? {
-                Some(hits) => lists.push(hits.into()),
-                None => return Ok(None),
-            }
+        let lists = all(spec.queries.iter().map(|query| {
+            let hits = filter.hits(search.passing, |k| search.nearest(query, k))?;
+            Ok(hits.map(CandidateList::from))
+        }))?;
+        if lists.iter().any(Option::is_some) {
+            trace.add(FilterMethod::PostFilter, &filter.slow, &self.schema());
         }
-        let schema = self.schema();
-        trace.add(FilterMethod::PostFilter, &filter.slow, &schema);
-        // A dictionary is faster still, so this search counts towards its build as a scan would.
-        self.core
-            .dictionaries
-            .record_scan(&filter.slow, &schema, search.passing);
-        Ok(Some(Candidates {
-            lists,
-            hits_max: usize::MAX,
-            work: self.work_of(&search),
-        }))
+        Ok(Some((lists, self.work_of(&search))))
     }
 
     fn work_of(&self, search: &VectorSearch<'_>) -> SearchWork {

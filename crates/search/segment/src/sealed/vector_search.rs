@@ -4,13 +4,14 @@ use std::{cell::Cell, ops::Bound};
 
 use holdfast_index::{
     AllowedRows, Cancel, DistanceRange, Estimates, FlatCodes, HnswEffort, IvfIndex, IvfSearch,
-    Neighbor, QueryVector,
+    Neighbor, QueryVector, RankedNeighbor,
 };
 
 use super::{
     Candidates, Prefetch,
     beam::Beam,
-    candidates::Comparison,
+    candidates::CandidateList,
+    comparison::Comparison,
     indexes::VectorIndex,
     plan::{Plan, graph_effort, nprobe, passing_vectors},
     visibility::RowSet,
@@ -18,7 +19,7 @@ use super::{
 use crate::{
     Method, SearchSpec, SegmentError,
     minhash::Signatures,
-    vectors::{ColumnScan, LazyCodes, VectorColumn},
+    vectors::{LazyCodes, VectorColumn},
 };
 
 /// An exact search prefetches up to this number of vectors. More of them lie close enough together
@@ -36,6 +37,9 @@ pub(super) struct VectorSearch<'a> {
     pub(super) allowed: RowSet,
     /// Number of allowed rows that have a vector.
     pub(super) passing: usize,
+    /// Like `passing`, but in the whole segment if only a part of it is searched. It decides how rows are
+    /// scanned.
+    pub(super) passing_in_segment: usize,
     pub(super) plan: Plan<'a>,
     /// The codes by which an exact search rules out most rows.
     pub(super) codes: Option<&'a FlatCodes>,
@@ -54,12 +58,20 @@ impl<'a> VectorSearch<'a> {
         plan: Plan<'a>,
         cancel: &'a Cancel,
     ) -> Self {
+        let passing = passing_vectors(column, &allowed);
         Self {
             spec,
             column,
-            passing: passing_vectors(column, &allowed),
+            passing,
+            passing_in_segment: passing,
             plan,
-            allowed,
+            // An index searches differently with a set of rows. Whether all rows come as such a set
+            // depends on caches, and on deletes that are later than the search.
+            allowed: if passing == column.positions() {
+                RowSet::All
+            } else {
+                allowed
+            },
             codes: None,
             prefetch: None,
             cancel,
@@ -70,12 +82,9 @@ impl<'a> VectorSearch<'a> {
     /// Whether a search for `k` hits scans by 1-bit codes, without an index.
     pub(super) fn scans_signs(&self, k: usize) -> bool {
         matches!(self.plan, Plan::Flat)
-            && self.column.is_scanned_by_signs(self.spec, self.passing, k)
-    }
-
-    /// Whether the search compares all allowed rows, with neither an index nor 1-bit codes.
-    pub(super) fn is_exact(&self) -> bool {
-        !matches!(self.plan, Plan::Index(_)) && !self.scans_signs(self.spec.top_k)
+            && self
+                .column
+                .is_scanned_by_signs(self.spec, self.passing_in_segment, k)
     }
 
     /// Gets the codes for an exact search. Without codes, prefetches the vectors if only a few pass
@@ -97,46 +106,46 @@ impl<'a> VectorSearch<'a> {
         }
     }
 
-    /// The allowed rows that may be hits. Those beyond `bound` may be left out.
+    /// The allowed rows that may be hits. A scan may leave out those whose rank is beyond `bound`.
     pub(super) fn candidates(
         &self,
         query: &QueryVector,
         beam: Option<Beam>,
         bound: f32,
         prefetch: Prefetch<'_>,
-    ) -> Result<Estimates, SegmentError> {
+    ) -> Result<CandidateList, SegmentError> {
         if let Some(hits) = self.few_within_radius(query)? {
             return Ok(hits.into());
         }
         let k = self.spec.top_k;
-        let (wanted, limit) = Beam::limits(beam, self.spec);
         if matches!(self.plan, Plan::Flat) {
-            return self.flat(query, k, bound).map(Estimates::from);
+            return Ok(self.flat(query, k, bound)?.into());
         }
-        let effort = graph_effort(self.spec, limit);
-        let Some(found) = self.estimated(query, wanted, effort, bound)? else {
-            return self.nearest(query, k).map(Estimates::from);
+        let (wanted, limit) = Beam::limits(beam, self.spec);
+        let Some(found) = self.estimated(query, wanted, graph_effort(self.spec, limit))? else {
+            return Ok(self.nearest(query, k)?.into());
         };
-        if bound == f32::INFINITY && found.len() < wanted.min(self.passing) {
-            return self.flat(query, k, bound).map(Estimates::from);
+        if found.len() < wanted.min(self.passing) {
+            return Ok(self.flat(query, k, bound)?.into());
         }
-        if found.len() <= Candidates::count_max(k) {
-            return Ok(found);
+        let mut found = CandidateList::from(found);
+        if found.len() > Candidates::count_max(k) {
+            let alone = Comparison {
+                columns: &[Some(self.column)],
+                spec: self.spec,
+                query,
+                prefetch,
+                cancel: self.cancel,
+            };
+            let outcome = alone.run(vec![found])?.pop().unwrap_or_default();
+            self.count(Method::Skipped, outcome.compared);
+            if outcome.left_out_from.is_some() {
+                return Ok(self.nearest(query, k)?.into());
+            }
+            found = outcome.hits.into();
         }
-        let alone = Comparison {
-            columns: &[Some(self.column)],
-            spec: self.spec,
-            query,
-            prefetch,
-            cancel: self.cancel,
-        };
-        let outcome = alone.run(vec![found])?.pop().unwrap_or_default();
-        self.count(Method::Skipped, outcome.compared);
-        if outcome.is_unsure {
-            self.nearest(query, k).map(Estimates::from)
-        } else {
-            Ok(outcome.hits.into())
-        }
+        found.share = beam.map(|beam| beam.share);
+        Ok(found)
     }
 
     /// All rows in the range, if it ends long before the search's limit is reached. Clients ask for all
@@ -171,7 +180,6 @@ impl<'a> VectorSearch<'a> {
         query: &QueryVector,
         k: usize,
         effort: HnswEffort,
-        bound: f32,
     ) -> Result<Option<Estimates>, SegmentError> {
         // Only exact distances tell which rows are beyond a lower bound.
         let (Plan::Index(index), Bound::Unbounded) = (&self.plan, self.spec.within.from) else {
@@ -181,8 +189,15 @@ impl<'a> VectorSearch<'a> {
             VectorIndex::Hnsw(graph) => {
                 let data = self.column.data()?;
                 let graph = graph.for_query(self.spec);
-                let (found, stats) =
-                    graph.estimate(&data, query, k, effort, self.allow(), bound, self.cancel)?;
+                let (found, stats) = graph.estimate(
+                    &data,
+                    query,
+                    k,
+                    effort,
+                    self.allow(),
+                    f32::INFINITY,
+                    self.cancel,
+                )?;
                 self.count(stats.method.into(), stats.distances);
                 Ok(Some(found))
             }
@@ -221,16 +236,16 @@ impl<'a> VectorSearch<'a> {
         k: usize,
     ) -> Result<Vec<Neighbor>, SegmentError> {
         match self.plan {
-            Plan::Nothing => Ok(Vec::new()),
-            Plan::Flat => self.flat(query, k, f32::INFINITY),
+            Plan::Nothing => return Ok(Vec::new()),
+            Plan::Flat => {}
             Plan::Index(index) => {
-                let found = self.indexed(index, query, k)?;
-                match found {
-                    Some(found) => Ok(found),
-                    None => self.flat(query, k, f32::INFINITY),
+                if let Some(found) = self.indexed(index, query, k)? {
+                    return Ok(found);
                 }
             }
         }
+        let found = self.flat(query, k, f32::INFINITY)?;
+        Ok(found.iter().map(|it| it.neighbor).collect())
     }
 
     /// Prefetches the vectors at these positions.
@@ -252,13 +267,13 @@ impl<'a> VectorSearch<'a> {
         }
     }
 
-    /// The `k` nearest allowed rows, without an index. Those beyond `bound` may be left out.
+    /// The `k` nearest allowed rows, without an index. Those whose rank is beyond `bound` may be left out.
     fn flat(
         &self,
         query: &QueryVector,
         k: usize,
         bound: f32,
-    ) -> Result<Vec<Neighbor>, SegmentError> {
+    ) -> Result<Vec<RankedNeighbor>, SegmentError> {
         let allowed = self.allowed.some();
         let positions = allowed.map(|bits| self.column.allowed_positions(bits));
         let allow = positions
@@ -266,32 +281,34 @@ impl<'a> VectorSearch<'a> {
             .map_or(AllowedRows::All, AllowedRows::Bits);
         if self.scans_signs(k) {
             self.count(Method::SignScan, self.passing as u64);
-            let mut scan = ColumnScan::new(self.spec);
-            scan.add(self.column, allow, 0)?;
-            let encoder = self.column.sign_encoder(self.spec.metric)?;
             let read_ahead = |positions: &[u32]| self.read_ahead(positions);
-            return scan.nearest(encoder, query, (k, bound), &read_ahead, self.cancel);
+            let (spec, cancel) = (self.spec, self.cancel);
+            return (self.column).nearest_by_signs(
+                query,
+                spec,
+                allow,
+                (k, bound),
+                &read_ahead,
+                cancel,
+            );
         }
         self.count(Method::ExactScan, self.passing as u64);
-        let Some(codes) = self.codes else {
-            return self.column.nearest(query, self.spec, allow, k, self.cancel);
+        let found = match self.codes {
+            None => self
+                .column
+                .nearest(query, self.spec, allow, k, self.cancel)?,
+            Some(codes) => {
+                let (data, metric) = (self.column.data()?, self.spec.metric);
+                let within = self.spec.within.up_to(bound);
+                let found = codes.search(&data, query, metric, allow, k, &within, self.cancel)?;
+                self.column.to_rows(found)
+            }
         };
-        let SearchSpec { metric, within, .. } = self.spec;
-        let data = self.column.data()?;
-        let found = codes.search(
-            &data,
-            query,
-            *metric,
-            allow,
-            k,
-            &within.up_to(bound),
-            self.cancel,
-        )?;
-        Ok(self.column.to_rows(found))
+        Ok(found.into_iter().map(RankedNeighbor::from).collect())
     }
 
     /// The exact hits of all query vectors.
-    pub(super) fn flat_batch(&self) -> Result<Vec<Estimates>, SegmentError> {
+    pub(super) fn flat_batch(&self) -> Result<Vec<CandidateList>, SegmentError> {
         let distances = self.passing * self.spec.queries.len();
         self.count(Method::ExactScan, distances as u64);
         let allowed = self.allowed.some();
@@ -300,7 +317,7 @@ impl<'a> VectorSearch<'a> {
             .as_deref()
             .map_or(AllowedRows::All, AllowedRows::Bits);
         let found = self.column.nearest_of_all(self.spec, allow, self.cancel)?;
-        Ok(found.into_iter().map(Estimates::from).collect())
+        Ok(found.into_iter().map(CandidateList::from).collect())
     }
 
     /// The rows that the index finds. `None` if it may have missed some.

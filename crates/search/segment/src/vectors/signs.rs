@@ -1,15 +1,15 @@
 //! Decides whether rows without an index are scanned by their 1-bit codes, and runs that scan.
 
-use std::{ops::Bound, sync::Arc};
+use std::{cell::RefCell, ops::Bound, sync::Arc};
 
 use holdfast_index::{
-    AllowedRows, Cancel, Neighbor, QueryVector, ScanShape, ScannedColumn, SignCodes, SignEncoder,
-    SignScan,
+    AllowedRows, Cancel, QueryVector, RankedNeighbor, ScanShape, ScannedColumn, SignCodes,
+    SignEncoder, SignScan,
 };
 use holdfast_types::Metric;
 
-use super::VectorColumn;
-use crate::{SearchSpec, SegmentError};
+use super::{VectorColumn, windowed::WindowedVectors};
+use crate::{SearchSpec, SegmentError, error::both};
 
 /// A scan that lacks codes compares all rows, and derives codes for about as long again.
 pub(crate) const UNDERIVED_COST: usize = 2;
@@ -44,14 +44,14 @@ impl<'a> ColumnScan<'a> {
         self.columns.push(column);
         self.scanned.push(ScannedColumn {
             data: column.data()?,
-            codes: column.required_signs()?,
+            codes: Some(column.required_signs()?),
             allow,
             first: base,
         });
         Ok(())
     }
 
-    /// The `k` nearest rows that are not beyond `bound`. `read_ahead` gets positions plus `base`.
+    /// The `k` best rows whose rank is not beyond `bound`. `read_ahead` gets positions plus `base`.
     pub(crate) fn nearest(
         &self,
         encoder: &Arc<SignEncoder>,
@@ -59,7 +59,7 @@ impl<'a> ColumnScan<'a> {
         (k, bound): (usize, f32),
         read_ahead: &dyn Fn(&[u32]),
         cancel: &Cancel,
-    ) -> Result<Vec<Neighbor>, SegmentError> {
+    ) -> Result<Vec<RankedNeighbor>, SegmentError> {
         let params = &self.spec.params;
         let scan = SignScan {
             columns: &self.scanned,
@@ -75,7 +75,7 @@ impl<'a> ColumnScan<'a> {
             cancel,
         };
         let mut hits = scan.run(query)?;
-        for hit in &mut hits {
+        for RankedNeighbor { neighbor: hit, .. } in &mut hits {
             let at = self.scanned.partition_point(|it| it.first <= hit.row) - 1;
             if let Some(rows) = self.columns[at].rows() {
                 let base = self.scanned[at].first;
@@ -87,14 +87,14 @@ impl<'a> ColumnScan<'a> {
 }
 
 impl VectorColumn {
-    /// The column's 1-bit codes, derived or not. `None` if it can't have any.
+    /// The column's 1-bit codes, derived or not. `None` if it can't keep any.
     pub(crate) fn signs(&self) -> Option<&SignCodes> {
-        self.signs.as_ref()
+        self.signs.as_ref().filter(|_| !self.is_windowed())
     }
 
     fn required_signs(&self) -> Result<&SignCodes, SegmentError> {
         let missing = || SegmentError::Internal("these vectors have no 1-bit codes".to_owned());
-        self.signs().ok_or_else(missing)
+        self.signs.as_ref().ok_or_else(missing)
     }
 
     /// Whether a search without an index for `k` of `passing` vectors like these uses 1-bit codes.
@@ -143,11 +143,77 @@ impl VectorColumn {
         }
     }
 
-    /// The encoder for a scan of this column alone.
-    pub(crate) fn sign_encoder(&self, metric: Metric) -> Result<&Arc<SignEncoder>, SegmentError> {
+    /// Scans the allowed positions of this column alone. See [`ColumnScan::nearest`].
+    pub(crate) fn nearest_by_signs(
+        &self,
+        query: &QueryVector,
+        spec: &SearchSpec,
+        allow: AllowedRows<'_>,
+        wanted: (usize, f32),
+        read_ahead: &dyn Fn(&[u32]),
+        cancel: &Cancel,
+    ) -> Result<Vec<RankedNeighbor>, SegmentError> {
+        if let Some(windowed) = &self.windowed {
+            return self.nearest_in_windows(windowed, query, spec, allow, wanted, cancel);
+        }
         let data = self.data()?;
-        let make = || SignEncoder::of_column(&data, metric);
-        Ok(self.required_signs()?.encoder(metric, make))
+        let make = || SignEncoder::of_column(&data, spec.metric);
+        let encoder = self.required_signs()?.encoder(spec.metric, make);
+        let mut scan = ColumnScan::new(spec);
+        scan.add(self, allow, 0)?;
+        scan.nearest(encoder, query, wanted, read_ahead, cancel)
+    }
+
+    /// Like [`Self::nearest_by_signs`], for vectors that are read by ranges. They have no codes, so all are
+    /// compared, and the nearest are encoded for their ranks.
+    fn nearest_in_windows(
+        &self,
+        windowed: &WindowedVectors,
+        query: &QueryVector,
+        spec: &SearchSpec,
+        allow: AllowedRows<'_>,
+        (k, bound): (usize, f32),
+        cancel: &Cancel,
+    ) -> Result<Vec<RankedNeighbor>, SegmentError> {
+        let encoder = self.encoder_of_windows(windowed, spec.metric);
+        let best = RefCell::new(Vec::<RankedNeighbor>::new());
+        let scanned = windowed.in_windows(&windowed.positions_in(allow), |window, vectors| {
+            // Without the encoder, the windows only name the blocks that they lack.
+            let Ok(encoder) = &encoder else {
+                return Ok(());
+            };
+            let mut best = best.borrow_mut();
+            let last = best.iter().map(|it| it.rank).reduce(f32::max);
+            let bound = last.filter(|_| best.len() == k).unwrap_or(bound);
+            let mut scan = ColumnScan::new(spec);
+            scan.add(vectors, AllowedRows::All, 0)?;
+            scan.scanned[0].codes = None;
+            for mut hit in scan.nearest(encoder, query, (k, bound), &|_| {}, cancel)? {
+                let position = window[hit.neighbor.row as usize];
+                hit.neighbor.row = self.rows().map_or(position, |it| it[position as usize]);
+                best.push(hit);
+            }
+            RankedNeighbor::keep_best(&mut best, k);
+            Ok(())
+        });
+        both(encoder, scanned)?;
+        Ok(best.into_inner())
+    }
+
+    /// The encoder that this column would have if it were mapped.
+    fn encoder_of_windows(
+        &self,
+        windowed: &WindowedVectors,
+        metric: Metric,
+    ) -> Result<&Arc<SignEncoder>, SegmentError> {
+        let signs = self.required_signs()?;
+        if let Some(encoder) = signs.known_encoder(metric) {
+            return Ok(encoder);
+        }
+        let positions = Vec::from_iter(SignEncoder::sample_of(windowed.len()).map(|at| at as u32));
+        let sample = windowed.read(&positions, None, positions.len())?;
+        let data = sample.data()?;
+        Ok(signs.encoder(metric, || SignEncoder::of_first_rows(&[data], metric)))
     }
 
     /// The encoder for scans of all chunks of a growing segment, of which this is the first. It comes

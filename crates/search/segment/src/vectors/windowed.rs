@@ -185,7 +185,7 @@ impl WindowedVectors {
     }
 
     /// A column with the vectors at these positions. `rows` and `len` are as in [`VectorColumn`].
-    fn read(
+    pub(super) fn read(
         &self,
         positions: &[u32],
         rows: Option<UInt32Array>,
@@ -198,13 +198,21 @@ impl WindowedVectors {
     }
 
     /// Splits `positions` into windows, and calls `work` with each window and its vectors.
-    fn in_windows<T>(
+    pub(super) fn in_windows<T>(
         &self,
         positions: &[u32],
         work: impl Fn(&[u32], &VectorColumn) -> Result<T, SegmentError>,
     ) -> Result<Vec<T>, SegmentError> {
         let windows = positions.chunks(self.vectors_in(WINDOW_BYTES));
         all(windows.map(|window| work(window, &self.read(window, None, window.len())?)))
+    }
+
+    /// The allowed positions, ascending.
+    pub(super) fn positions_in(&self, allow: AllowedRows<'_>) -> Vec<u32> {
+        match allow {
+            AllowedRows::All => (0..self.len() as u32).collect(),
+            AllowedRows::Bits(bits) => bits.positions(),
+        }
     }
 
     /// As [`VectorColumn::nearest`], but with positions in place of rows.
@@ -216,11 +224,7 @@ impl WindowedVectors {
         k: usize,
         cancel: &Cancel,
     ) -> Result<Vec<Neighbor>, SegmentError> {
-        let positions: Vec<u32> = match allow {
-            AllowedRows::All => (0..self.len() as u32).collect(),
-            AllowedRows::Bits(bits) => bits.ones().map(|at| at as u32).collect(),
-        };
-        let found = self.in_windows(&positions, |window, vectors| {
+        let found = self.in_windows(&self.positions_in(allow), |window, vectors| {
             let mut found = vectors.nearest(query, spec, AllowedRows::All, k, cancel)?;
             for neighbor in &mut found {
                 neighbor.row = window[neighbor.row as usize];
@@ -307,7 +311,6 @@ impl VectorColumn {
             len,
             windowed: Some(Arc::new(windowed)),
             lists,
-            signs: None,
             ..empty
         })
     }

@@ -342,6 +342,7 @@ pub(crate) fn search() -> impl Strategy<Value = NodeSearch> {
             drop_ratio_search,
             exact,
             visits_all: !exact,
+            is_part: exact,
             is_repeatable: exact,
             scoring,
             minhash: exact.then_some(holdfast_types::MinHashParams {
@@ -468,6 +469,12 @@ pub(crate) fn hits() -> impl Strategy<Value = HitLists> {
         );
         let hit = hit.prop_map(move |(distance, key, ts, row, group)| Hit {
             distance,
+            rank: if key % 8 == 0 {
+                distance.abs()
+            } else {
+                distance
+            },
+            exceeds_share: key % 3 == 0,
             pk: if int {
                 Pk::Int(key)
             } else {

@@ -14,6 +14,8 @@ const QUERY: u64 = 7;
 fn hits(keys: &[u32]) -> Vec<Hit> {
     let hit = |&key: &u32| Hit {
         distance: 0.0,
+        rank: 0.0,
+        exceeds_share: false,
         pk: Pk::Int(key.into()),
         ts: Timestamp(key.into()),
         row: RowRef {

@@ -119,39 +119,6 @@ impl Lookup<'_> {
         Ok(())
     }
 
-    /// Like [`Self::retain`], but tests no value, so rows that are not in this set may stay.
-    pub(crate) fn retain_candidates(
-        &self,
-        rows: &mut BitSet,
-        cancel: &Cancel,
-    ) -> Result<(), Cancelled> {
-        cancel.check()?;
-        match self {
-            Self::Values(..) | Self::Elements(..) => self.retain(rows, cancel)?,
-            Self::Tested {
-                dictionary,
-                leaf,
-                wanted: true,
-            } => dictionary.retain_by_signatures(leaf, rows, cancel),
-            Self::Tested { wanted: false, .. } | Self::Calculated(_) | Self::Except(_) => {}
-            Self::All(parts) => {
-                for part in parts {
-                    part.retain_candidates(rows, cancel)?;
-                }
-            }
-            Self::Any(parts) => {
-                let mut in_any = BitSet::new(rows.len());
-                for part in parts {
-                    let mut found = rows.clone();
-                    part.retain_candidates(&mut found, cancel)?;
-                    in_any.or(&found);
-                }
-                *rows = in_any;
-            }
-        }
-        Ok(())
-    }
-
     /// Removes the rows that are in this set from `rows`.
     pub(super) fn remove(&self, rows: &mut BitSet, cancel: &Cancel) -> Result<(), Cancelled> {
         let mut found = rows.clone();

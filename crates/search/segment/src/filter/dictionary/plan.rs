@@ -37,6 +37,17 @@ pub(super) fn is_answerable(condition: &Predicate) -> bool {
     })
 }
 
+/// Whether dictionaries, once they are built, find the rows of a condition without testing each value.
+pub(crate) fn lists_rows_of(condition: &Predicate) -> bool {
+    is_answerable(condition)
+        && !condition.has(&|part| match part {
+            Predicate::Like { pattern, .. } => !matches!(pattern, LikePattern::Prefix(_)),
+            Predicate::Call { .. } => true,
+            Predicate::Compare { .. } => inputs(part).is_some_and(|it| it.len() > 1),
+            _ => false,
+        })
+}
+
 /// For a comparison with a list, a weaker condition that dictionaries answer. They know the length and
 /// the elements of each list, but not their order.
 pub(super) fn relaxed(condition: &Predicate) -> Option<Predicate> {

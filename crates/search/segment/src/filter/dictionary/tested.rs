@@ -39,22 +39,6 @@ impl Dictionary {
         }
     }
 
-    /// Removes rows that can't match, if the leaf is a pattern and the signatures are built.
-    pub(super) fn retain_by_signatures(
-        &self,
-        leaf: &Predicate,
-        rows: &mut BitSet,
-        cancel: &Cancel,
-    ) {
-        if let Some(signatures) = self.signatures.get()
-            && let Some(substrings) = pattern_of(leaf).map(LikePattern::substrings)
-            && Signatures::help_with(&substrings)
-        {
-            let candidates = signatures.candidates(&substrings, cancel);
-            self.retain_codes(&candidates.ones().collect(), rows);
-        }
-    }
-
     /// Keeps the rows whose code passes, given the `count` codes that may pass. Tests either the code
     /// of each row or each of those codes, whichever is faster.
     fn retain_among(

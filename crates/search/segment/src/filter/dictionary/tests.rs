@@ -113,14 +113,6 @@ impl Table {
                 (0..rows).step_by(step).for_each(|row| found.set(row));
                 let expected = found.ones().filter(|row| truth.get(*row) == Some(wanted));
                 let expected: Vec<usize> = expected.collect();
-                let mut candidates = found.clone();
-                lookup
-                    .retain_candidates(&mut candidates, &Cancel::new())
-                    .unwrap();
-                assert!(
-                    expected.iter().all(|row| candidates.get(*row)),
-                    "{text} may be {wanted}"
-                );
                 lookup.retain(&mut found, &Cancel::new()).unwrap();
                 assert_eq!(
                     found.ones().collect::<Vec<_>>(),

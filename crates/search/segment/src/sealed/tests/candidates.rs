@@ -131,7 +131,7 @@ fn many_segments_compare_about_as_many_vectors_as_one_and_lose_no_hit() {
 }
 
 #[test]
-fn segments_share_the_hits_unless_one_has_them_all() {
+fn segments_share_the_hits_and_one_that_has_them_all_says_so() {
     let schema = dense();
     let v = schema.field("v").unwrap();
     // Smaller segments would be scanned.
@@ -158,8 +158,14 @@ fn segments_share_the_hits_unless_one_has_them_all() {
 
     // The other segments of the search have nothing near.
     let alone = &segments[..1];
-    let (hits, ..) = together(alone, &shared, LARGE);
-    assert_eq!(hits, alone[0].search(&shared, &Cancel::new()).unwrap());
+    let exceeds = |hits: &Vec<Hit>| hits.iter().any(|hit| hit.exceeds_share);
+    assert!(together(alone, &shared, LARGE).0.iter().all(exceeds));
+    assert!(
+        !together(alone, &shared, count as usize)
+            .0
+            .iter()
+            .any(exceeds)
+    );
 }
 
 #[test]
@@ -187,11 +193,14 @@ fn a_segment_whose_estimates_are_far_off_is_searched_again() {
     let mut candidates = segment
         .candidates(&spec, 0, &Bounds::NONE, &|_| (), cancel)
         .unwrap();
-    candidates.lists = vec![Estimates {
+    let mut estimated = Vec::from_iter(estimated);
+    estimated.sort_by_key(|it| it.row);
+    let estimates = Estimates {
         exact: Vec::new(),
-        estimated: estimated.collect(),
+        estimated,
         reach: Some(0.03),
-    }];
+    };
+    candidates.lists = vec![estimates.into()];
     let parts = &mut [(&*segment, &mut candidates)];
     assert_eq!(
         best_of_candidates(parts, &spec, &|_| (), cancel).unwrap(),

@@ -18,6 +18,7 @@ use crate::{Compression, SearchSpec, fixture::query_vector};
 mod compressed;
 mod lists;
 mod namespaces;
+mod same_hits;
 
 /// A file that has only the blocks that were fetched.
 #[derive(Debug)]

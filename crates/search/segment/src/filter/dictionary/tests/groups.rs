@@ -62,14 +62,20 @@ proptest! {
         let best = grouping::best_groups(all, top_k, group_size);
         let expected: Vec<i64> = best.into_iter().flatten().map(|(id, _)| id).collect();
         let spec = search(&table, Some(&group_by), top_k);
-        for hits in [growing.search(&spec, cancel), sealed.search(&spec, cancel)] {
-            prop_assert_eq!(&fixture::hit_ids(&hits.unwrap()[0]), &expected);
+        // The first searches have no memory for dictionaries, and must leave out the same rows.
+        let answers = [&fixture::spare(0).1, cancel].map(|cancel| {
+            [growing.search_explained(&spec, cancel), sealed.search_explained(&spec, cancel)]
+                .map(|answer| answer.map(|(hits, work)| (fixture::hit_ids(&hits[0]), work.distances)).unwrap())
+        });
+        prop_assert_eq!(&answers[0], &answers[1]);
+        for (hits, _) in &answers[1] {
+            prop_assert_eq!(hits, &expected);
         }
     }
 }
 
 #[test]
-fn a_search_for_more_groups_than_there_are_scans_the_rows_once() {
+fn a_search_for_more_groups_than_there_are_ends_after_two_scans() {
     let documents = (0..ROWS).map(|row| Some(format!(r#"{{"a":{}}}"#, row % 3)));
     let (table, growing, sealed) = segments(documents.collect());
     let spec = search(&table, Some(&GroupBy::new(table.access("a"), 1, false)), 10);
@@ -81,10 +87,6 @@ fn a_search_for_more_groups_than_there_are_scans_the_rows_once() {
     ] {
         let (hits, work) = answer.unwrap();
         assert_eq!(hits[0].len(), 3);
-        // The last ten rows of the growing segment are too few for a dictionary.
-        assert!(
-            (vectors..=vectors + 10).contains(&work.distances),
-            "{work:?}"
-        );
+        assert_eq!(work.distances, 2 * vectors);
     }
 }
