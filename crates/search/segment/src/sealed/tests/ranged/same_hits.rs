@@ -126,7 +126,7 @@ fn search_of(seed: u64) -> SearchSpec {
     match pick(seed, 5, &["", "", "", "", "", "radius", "groups"]) {
         "radius" => spec.within.to = Bound::Excluded(24.0),
         "groups" => {
-            let access = FieldAccess::of(schema.field("n").unwrap());
+            let access = FieldAccess::column(schema.field("n").unwrap());
             spec.group_by = Some(GroupBy::new(access, 1, false));
         }
         _ => {}
