@@ -37,6 +37,18 @@ struct Slot {
     open: Arc<OpenSegment>,
     /// When a read last used the segment.
     used: Duration,
+    /// The same segment with the indexes of earlier versions, while those may be read. Another node may
+    /// not have the new indexes yet, and must find the same hits.
+    earlier: Vec<Arc<OpenSegment>>,
+}
+
+impl Slot {
+    /// The segment for a read of this entry of a view.
+    fn for_view(&self, entry: &SegmentEntry, view: &View) -> &Arc<OpenSegment> {
+        let mut earlier = self.earlier.iter();
+        let own = earlier.find(|it| view.version < self.open.version && it.has_indexes_of(entry));
+        own.unwrap_or(&self.open)
+    }
 }
 
 struct State {
@@ -87,11 +99,18 @@ impl State {
         self.memory.resize(self.recent_bytes + overlays as u64);
     }
 
-    /// Closes the segments that none of these views lists.
+    /// Closes the segments that none of these views lists, and the indexes that were replaced before all
+    /// of them.
     fn close_unnamed(&mut self, views: &[Arc<View>]) {
         let entries = views.iter().flat_map(|view| view.entries());
         let named: HashSet<SegmentId> = entries.map(|entry| entry.id).collect();
         self.open.retain(|id, _| named.contains(id));
+        let oldest = views.iter().map(|view| view.version).min();
+        for slot in self.open.values_mut() {
+            if oldest.is_none_or(|oldest| oldest >= slot.open.version) {
+                slot.earlier.clear();
+            }
+        }
     }
 
     /// Forgets the deletes that all of these views cover, and the truncations that matter only to
@@ -546,7 +565,7 @@ impl ServedShard {
                 && slot.open.serves(entry, view, extent)
             {
                 slot.used = now;
-                segments.push(Arc::clone(&slot.open));
+                segments.push(Arc::clone(slot.for_view(entry, view)));
             }
         }
         drop(state);
@@ -619,7 +638,7 @@ impl ServedShard {
                     .as_ref()
                     .is_some_and(|(ids, _)| ids.contains(&id));
             }
-            state.open.insert(id, Slot { open, used: now });
+            state.open.insert(id, Slot { open, used: now, earlier: Vec::new() });
         }
         state.account();
         drop(state);
@@ -636,7 +655,7 @@ impl ServedShard {
         if let Some(slot) = state.open.get_mut(&open.entry.id)
             && Arc::ptr_eq(&slot.open, before)
         {
-            slot.open = Arc::new(open);
+            slot.earlier.push(std::mem::replace(&mut slot.open, Arc::new(open)));
         }
     }
 

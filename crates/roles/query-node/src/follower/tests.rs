@@ -108,9 +108,9 @@ async fn a_log_whose_reader_ended_is_followed_again() {
     shutdown.trigger();
 }
 
-/// A version that covers the log up to `covers`, and has a segment.
-fn version(shard: &ServedShard, covers: u64) -> Arc<View> {
-    let segment = SegmentEntry {
+/// A segment with one row, and with the deletes up to `covers`.
+pub(crate) fn entry(covers: u64) -> SegmentEntry {
+    SegmentEntry {
         id: SegmentId(1),
         partition: PartitionId(1),
         rows: 1,
@@ -130,7 +130,11 @@ fn version(shard: &ServedShard, covers: u64) -> Arc<View> {
         retired_at: None,
         sector: Sector::ROOT,
         first_delete: None,
-    };
+    }
+}
+
+/// A version that covers the log up to `covers`, and has a segment.
+fn version(shard: &ServedShard, covers: u64) -> Arc<View> {
     let next = NextManifest::empty(Timestamp(1));
     let manifest = Manifest {
         shard: shard.id,
@@ -138,7 +142,7 @@ fn version(shard: &ServedShard, covers: u64) -> Arc<View> {
         epoch: Epoch(1),
         covers_lsn: Lsn(covers),
         covers_ts: Timestamp(covers),
-        segments: vec![segment],
+        segments: vec![entry(covers)],
         delete_logs: next.delete_logs,
         parked: next.parked,
         truncated: None,

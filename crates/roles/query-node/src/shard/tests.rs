@@ -1,6 +1,11 @@
 //! Which versions are served, how long deletes are kept, and what a reset refuses.
 
-use holdfast_types::{CollectionId, Epoch};
+use arrow_array::{Int64Array, RecordBatch};
+use holdfast_segment::{Compression, GrowingSegment};
+use holdfast_storage::{Digest, IndexEntry, ObjectInfo, paths};
+use holdfast_types::{
+    CollectionId, CollectionSchema, DataType, Epoch, FieldId, FieldSchema, FileRole, IndexId, columns,
+};
 use tokio::sync::watch;
 
 use super::*;
@@ -158,4 +163,69 @@ fn a_read_between_two_truncations_gets_the_first() {
     shard.drop_expired(9 * SECOND, 3 * SECOND);
     assert!(shard.newest().unwrap().check_read(Timestamp(29)).is_err());
     assert_eq!([29, 30].map(upto), [None, Some(30)]);
+}
+
+/// The segment of an entry, opened as a whole for a version.
+fn opened(entry: &SegmentEntry, version: u64) -> OpenSegment {
+    let key = FieldSchema {
+        is_primary: true,
+        ..FieldSchema::plain(FieldId(100), "id", DataType::Int64)
+    };
+    let schema = Arc::new(CollectionSchema {
+        description: String::new(),
+        fields: vec![key],
+        functions: Vec::new(),
+        structs: Vec::new(),
+        enable_dynamic_field: false,
+        version: 1,
+    });
+    let keys = Arc::new(Int64Array::from(vec![7]));
+    let batch = RecordBatch::try_new(columns::row_schema(&schema), vec![keys]).unwrap();
+    let rows = GrowingSegment::new(entry.id, 0, entry.partition, Arc::clone(&schema));
+    rows.append(&batch, Timestamp(1), Lsn(1)).unwrap();
+    let files = rows.seal(Compression::Off, &holdfast_scan::Cancel::new()).unwrap().files;
+    let segment = SealedSegment::open(entry.id, entry.partition, schema, files, Vec::new());
+    OpenSegment {
+        entry: entry.clone(),
+        version: ManifestVersion(version),
+        schema_version: 1,
+        segment: Arc::new(segment.unwrap()),
+        extent: Extent::Whole,
+        pins: Vec::new(),
+    }
+}
+
+#[test]
+fn a_version_is_read_with_its_own_indexes_while_it_is_served() {
+    let shard = shard();
+    let bare = crate::follower::tests::entry(10);
+    let mut indexed = bare.clone();
+    indexed.indexes.push(IndexEntry {
+        index: IndexId(1),
+        field: FieldId(100),
+        kind: String::new(),
+        build: 1,
+        object: ObjectInfo {
+            size: 0,
+            path: paths::segment_file(shard.id, bare.id, Epoch(1), 0, FileRole::Keys),
+            blake3: Digest::of(b""),
+            encryption: None,
+        },
+    });
+    let [first, second] = [(1, &bare), (2, &indexed)].map(|(version, entry)| {
+        let mut manifest = manifest(&shard, version, 10).unwrap();
+        Arc::get_mut(&mut manifest).unwrap().segments.push(entry.clone());
+        shard.new_view(Some(manifest), 1)
+    });
+    shard.publish(Arc::clone(&first), SECOND);
+    let before = shard.add_opened(&first, vec![opened(&bare, 1)], 0, SECOND).unwrap().remove(0);
+    shard.replace(&before, opened(&indexed, 2));
+    shard.publish(Arc::clone(&second), SECOND);
+    for (view, entry) in [(&first, &bare), (&second, &indexed)] {
+        let open = shard.lookup(view, &[entry], &Extent::Whole, SECOND).unwrap();
+        assert_eq!(&open[0].entry, entry);
+    }
+    drop(first);
+    shard.drop_expired(9 * SECOND, 3 * SECOND);
+    assert_eq!(Arc::strong_count(&before), 1);
 }

@@ -211,7 +211,7 @@ impl WindowedVectors {
     pub(super) fn positions_in(&self, allow: AllowedRows<'_>) -> Vec<u32> {
         match allow {
             AllowedRows::All => (0..self.len() as u32).collect(),
-            AllowedRows::Bits(bits) => bits.positions(),
+            AllowedRows::Bits(bits) => bits.ones().map(|at| at as u32).collect(),
         }
     }
 

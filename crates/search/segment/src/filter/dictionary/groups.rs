@@ -80,7 +80,8 @@ impl<'a> GroupingRound<'a> {
         if let Some(members) = self.full.iter().map(members).collect() {
             return Ok(Lookup::any(members).remove(rows, cancel)?);
         }
-        all(rows.positions().chunks(ROWS_AT_ONCE).map(|part| {
+        let numbers = Vec::from_iter(rows.ones().map(|row| row as u32));
+        all(numbers.chunks(ROWS_AT_ONCE).map(|part| {
             cancel.check()?;
             let groups = grouping::groups_of(group_by, |field| gather(field, part))?;
             for (row, group) in part.iter().zip(&groups) {
