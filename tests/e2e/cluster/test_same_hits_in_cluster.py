@@ -1,5 +1,7 @@
 """Every proxy and replica gives the same hits, however the segments are divided among query-nodes."""
 
+from functools import partial
+
 import large_shard
 import numpy as np
 import pytest
@@ -64,10 +66,10 @@ def test_hits_are_the_same_with_any_proxy_replica_budget_and_number_of_nodes(tmp
         expected = same_hits.answers(clients[0])
         same_hits.check_hard(clients[0], expected)
         same_hits.call_as_others(clients[0])
-        same_hits.check(clients, expected, "with whole replicas, after other callers", one_by_one=True)
+        same_hits.check(clients, expected, "with whole replicas, after other callers", in_parts=True)
 
         load(clients[0], replicas=1)
-        one_search = lambda: same_hits.Search("v").run(clients[0], np.ones((1, 64)))  # noqa: E731
+        one_search = partial(same_hits.Search("v").run, clients[0], np.ones((1, 64)))
         wait_until("a search is divided", lambda: nodes_that_search(cluster, one_search) > 1)
         same_hits.check(clients, expected, "with one replica on three nodes")
         same_hits.check_pages(clients)

@@ -26,7 +26,7 @@ def test_hits_are_the_same_after_other_callers_and_a_restart_and_with_little_mem
     same_hits.check_hard(client, expected)
 
     same_hits.call_as_others(client)
-    same_hits.check([client], expected, "after other callers", one_by_one=True)
+    same_hits.check([client], expected, "after other callers", in_parts=True)
     same_hits.check_pages([client])
 
     for when, env in (("after a restart", {}), ("with little memory", same_hits.FRUGAL)):

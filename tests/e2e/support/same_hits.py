@@ -1,6 +1,7 @@
 """A collection that is searched in every way, and seeded searches whose hits must be the same wherever they run.
 
-The vectors are random, so searches miss rows. Any change in how a search runs then shows in its hits.
+The vectors are easy enough for graphs to be walked, and hard enough for searches to miss rows. Any change in how a
+search runs then shows in its hits.
 `HOLDFAST_HITS_SEED` chooses other rows and searches.
 """
 
@@ -19,12 +20,13 @@ from server import wait_until
 
 SEED = int(os.environ.get("HOLDFAST_HITS_SEED", "1"))
 NAME = "c"
-#: The index type and the dimension of each field. `v` has a graph in the largest segment, and no index in the others.
-FIELDS = {"v": ("AUTOINDEX", 64), "graph": ("HNSW", 32), "lists": ("IVF_RABITQ", 64)}
+#: The index type of each field, its dimension, and the number of directions in which its vectors vary. `v` has a
+#: graph in the largest segment, and no index in the others.
+FIELDS = {"v": ("AUTOINDEX", 64, 10), "graph": ("HNSW", 48, 10), "lists": ("IVF_RABITQ", 64, 32)}
 #: The rows of each segment. The last ones are not flushed.
 BATCHES = (20_500, 5_000, 4_500, 4_200, 700, 1_500)
 #: The rows of this segment are shifted, so that it has more than its share of the hits of queries that are shifted too.
-SHIFTED, SHIFT = 2, 0.5
+SHIFTED, SHIFT = 2, 0.7
 #: Otherwise a node's memory budget would also decide which indexes are built.
 ENV = {"HOLDFAST_COORDINATOR__INDEX_MEMORY_BYTES": "1GiB", "HOLDFAST_COORDINATOR__SCHEDULING_INTERVAL": "200ms"}
 #: Settings for a node with one thread, no spare memory and little cache, which reads segments by ranges.
@@ -36,7 +38,7 @@ FRUGAL = {
 }
 #: A column, a filter that all rows pass, a key of a document, and patterns that many and few rows match.
 FILTERS = ("n < 300", "id >= 0", 'doc["page"] > 2', 't like "%7%"', 't like "%77%" and n > 100')
-QUERIES = 4
+QUERIES = 12
 
 Hits = list[tuple[int, float]]
 
@@ -61,7 +63,7 @@ class Search:
 def _searches() -> list[Search]:
     searches = []
     for name in FIELDS:
-        searches += [Search(name), Search(name, 60), Search(name, 60, params={"recall": 0.8})]
+        searches += [Search(name), Search(name, 60), *(Search(name, it, params={"recall": 0.8}) for it in (10, 30))]
         searches += [Search(name, params={"ef": 16}), Search(name, filter=FILTERS[1], params={"ef": 16})]
         searches += [Search(name, filter=text, params={"recall": 0.8}) for text in FILTERS]
         # There are fewer pages than the limit asks for.
@@ -73,10 +75,16 @@ def _searches() -> list[Search]:
 SEARCHES = _searches()
 
 
+def _vectors(random: np.random.Generator, name: str, count: int, shift: float | np.ndarray) -> np.ndarray:
+    _, dim, directions = FIELDS[name]
+    axes = np.random.default_rng(dim).standard_normal((directions, dim))
+    weights = random.standard_normal((count, directions)) + shift
+    return (weights @ axes + random.normal(0, 0.3, (count, dim))).astype("f")
+
+
 def _queries(search: Search, salt: int) -> np.ndarray:
-    queries = np.random.default_rng([SEED, salt]).standard_normal((QUERIES, FIELDS[search.field][1]), dtype="f")
-    queries[0] += 2 * SHIFT
-    return queries
+    shifts = np.resize([2 * SHIFT, 0, 0], (QUERIES, 1))
+    return _vectors(np.random.default_rng([SEED, salt]), search.field, QUERIES, shifts)
 
 
 def create(client: MilvusClient) -> None:
@@ -85,7 +93,7 @@ def create(client: MilvusClient) -> None:
     schema.add_field("n", DataType.INT64).add_field("t", DataType.VARCHAR, max_length=32)
     schema.add_field("doc", DataType.JSON)
     indexes = client.prepare_index_params()
-    for name, (index_type, dim) in FIELDS.items():
+    for name, (index_type, dim, _) in FIELDS.items():
         schema.add_field(name, DataType.FLOAT_VECTOR, dim=dim)
         params = {"M": 8, "efConstruction": 32} if index_type == "HNSW" else {}
         indexes.add_index(name, index_type=index_type, metric_type="L2", params=params)
@@ -102,11 +110,12 @@ def create(client: MilvusClient) -> None:
     # One segment keeps all its rows.
     client.delete(NAME, filter=f"id % 50 == 0 and not ({ends[1]} <= id < {ends[2]})")
     wait_until("all indexes are built", lambda: all(has_final_index(client, NAME, it) for it in FIELDS), 120)
-    wait_until_served(client)
+    client.refresh_load(NAME)
+    wait_until("all indexes are served", lambda: _indexed_segments(client) == {"v": 1, "graph": 4, "lists": 4}, 60)
 
 
 def _insert(client: MilvusClient, random: np.random.Generator, keys: range, shift: float) -> None:
-    vectors = {name: random.standard_normal((len(keys), dim), dtype="f") + shift for name, (_, dim) in FIELDS.items()}
+    vectors = {name: _vectors(random, name, len(keys), shift) for name in FIELDS}
     request = bulk.insert_request(NAME, keys, vectors.pop("v"))
     for name, values in vectors.items():
         column = request.fields_data.add()
@@ -123,23 +132,16 @@ def _insert(client: MilvusClient, random: np.random.Generator, keys: range, shif
     bulk.send(client, request, timeout=120)
 
 
-def wait_until_served(client: MilvusClient) -> None:
-    """Waits until reads see all indexes, and checks that each kind of segment is there. It makes no other search."""
-    expected = {
-        "v": ["code scan"] * 5 + ["graph"],
-        "graph": ["exact scan"] * 2 + ["graph"] * 4,
-        "lists": ["clustered lists"] * 4 + ["code scan"] * 2,
-    }
+def _indexed_segments(client: MilvusClient) -> dict[str, int]:
+    """For each field, the number of segments in which a search uses the kind of index that the field should have."""
 
-    def methods(name: str) -> list[str]:
-        options = {"anns_field": name, "search_params": {"params": {"explain": True, "recall": 0.5}}}
-        hits = client.search(NAME, [[0.1] * FIELDS[name][1]], limit=1, **options)[0]
-        # Whether an exact scan has built its 8-bit codes makes no difference to its hits.
-        work = hits[0]["entity"]["$explain"]
-        return sorted("exact scan" if it["variant"] == "8-bit codes" and it["rows"] < 2_000 else it["method"] for it in work)
+    def count(name: str) -> int:
+        options = {"anns_field": name, "search_params": {"params": {"explain": True, "ef": 4}}}
+        work = client.search(NAME, [[0.1] * FIELDS[name][1]], limit=1, **options)[0][0]["entity"]["$explain"]
+        assert [it["rows"] for it in work if it["state"] == "growing"] == [BATCHES[-1]]
+        return sum(it["method"] == ("clustered lists" if name == "lists" else "graph") for it in work)
 
-    client.refresh_load(NAME)
-    wait_until("all indexes are served", lambda: {name: methods(name) for name in FIELDS} == expected, 60)
+    return {name: count(name) for name in FIELDS}
 
 
 def answers(client: MilvusClient) -> list[list[Hits]]:
@@ -157,13 +159,15 @@ def check_hard(client: MilvusClient, found: list[list[Hits]]) -> None:
     assert all(0.7 < np.mean(it) < 0.999 for it in recalls.values()), {k: np.mean(it) for k, it in recalls.items()}
 
 
-def check(clients: list[MilvusClient], expected: list[list[Hits]], when: str, one_by_one: bool = False) -> None:
-    """Repeats all searches in another order, taking turns among the clients, and compares their hits."""
+def check(clients: list[MilvusClient], expected: list[list[Hits]], when: str, in_parts: bool = False) -> None:
+    """Repeats all searches in another order, taking turns among the clients, and compares their hits. `in_parts`
+    divides the queries of each among several calls.
+    """
     order = np.random.default_rng([SEED, *when.encode()]).permutation(len(SEARCHES))
     turns, differing = itertools.cycle(clients), []
     for at in order:
         search, queries = SEARCHES[at], _queries(SEARCHES[at], at)
-        calls = np.split(queries, QUERIES) if one_by_one else [queries]
+        calls = np.split(queries, [1, 3]) if in_parts else [queries]
         if [hits for call in calls for hits in search.run(next(turns), call)] != expected[at]:
             differing.append(search)
     assert not differing, f"{when}, with seed {SEED}, {len(differing)} searches have other hits: {differing}"

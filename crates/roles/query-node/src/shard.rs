@@ -638,7 +638,14 @@ impl ServedShard {
                     .as_ref()
                     .is_some_and(|(ids, _)| ids.contains(&id));
             }
-            state.open.insert(id, Slot { open, used: now, earlier: Vec::new() });
+            state.open.insert(
+                id,
+                Slot {
+                    open,
+                    used: now,
+                    earlier: Vec::new(),
+                },
+            );
         }
         state.account();
         drop(state);
@@ -655,7 +662,8 @@ impl ServedShard {
         if let Some(slot) = state.open.get_mut(&open.entry.id)
             && Arc::ptr_eq(&slot.open, before)
         {
-            slot.earlier.push(std::mem::replace(&mut slot.open, Arc::new(open)));
+            slot.earlier
+                .push(std::mem::replace(&mut slot.open, Arc::new(open)));
         }
     }
 

@@ -325,6 +325,7 @@ fn search_params(
         exact: is_flat || (recall == Some(1.0) && ef.or(nprobe).is_none()),
         // No later page would return the rows of a segment that the first page has skipped.
         visits_all: params.boolean("iterator")? == Some(true),
+        is_part: false,
         is_repeatable: false,
         scoring,
         max_sim: super::vector_arrays::max_sim_params(params)?,

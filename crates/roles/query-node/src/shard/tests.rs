@@ -4,7 +4,8 @@ use arrow_array::{Int64Array, RecordBatch};
 use holdfast_segment::{Compression, GrowingSegment};
 use holdfast_storage::{Digest, IndexEntry, ObjectInfo, paths};
 use holdfast_types::{
-    CollectionId, CollectionSchema, DataType, Epoch, FieldId, FieldSchema, FileRole, IndexId, columns,
+    CollectionId, CollectionSchema, DataType, Epoch, FieldId, FieldSchema, FileRole, IndexId,
+    columns,
 };
 use tokio::sync::watch;
 
@@ -183,7 +184,10 @@ fn opened(entry: &SegmentEntry, version: u64) -> OpenSegment {
     let batch = RecordBatch::try_new(columns::row_schema(&schema), vec![keys]).unwrap();
     let rows = GrowingSegment::new(entry.id, 0, entry.partition, Arc::clone(&schema));
     rows.append(&batch, Timestamp(1), Lsn(1)).unwrap();
-    let files = rows.seal(Compression::Off, &holdfast_scan::Cancel::new()).unwrap().files;
+    let files = rows
+        .seal(Compression::Off, &holdfast_scan::Cancel::new())
+        .unwrap()
+        .files;
     let segment = SealedSegment::open(entry.id, entry.partition, schema, files, Vec::new());
     OpenSegment {
         entry: entry.clone(),
@@ -214,15 +218,23 @@ fn a_version_is_read_with_its_own_indexes_while_it_is_served() {
     });
     let [first, second] = [(1, &bare), (2, &indexed)].map(|(version, entry)| {
         let mut manifest = manifest(&shard, version, 10).unwrap();
-        Arc::get_mut(&mut manifest).unwrap().segments.push(entry.clone());
+        Arc::get_mut(&mut manifest)
+            .unwrap()
+            .segments
+            .push(entry.clone());
         shard.new_view(Some(manifest), 1)
     });
     shard.publish(Arc::clone(&first), SECOND);
-    let before = shard.add_opened(&first, vec![opened(&bare, 1)], 0, SECOND).unwrap().remove(0);
+    let before = shard
+        .add_opened(&first, vec![opened(&bare, 1)], 0, SECOND)
+        .unwrap()
+        .remove(0);
     shard.replace(&before, opened(&indexed, 2));
     shard.publish(Arc::clone(&second), SECOND);
     for (view, entry) in [(&first, &bare), (&second, &indexed)] {
-        let open = shard.lookup(view, &[entry], &Extent::Whole, SECOND).unwrap();
+        let open = shard
+            .lookup(view, &[entry], &Extent::Whole, SECOND)
+            .unwrap();
         assert_eq!(&open[0].entry, entry);
     }
     drop(first);
