@@ -21,12 +21,18 @@ LAYOUT = (
 )
 
 
-def run(tmp_path, servers, env):
-    def prepare(cluster):
-        for node in cluster.nodes:
-            node.env |= env
+@pytest.fixture
+def run(tmp_path, _servers):
+    """Runs a cluster whose nodes have these settings, during a `with` block."""
 
-    return run_cluster(tmp_path, LAYOUT, servers, prepare)
+    def with_env(env):
+        def prepare(cluster):
+            for node in cluster.nodes:
+                node.env |= env
+
+        return run_cluster(tmp_path, LAYOUT, _servers, prepare)
+
+    return with_env
 
 
 def clients_of(cluster):
@@ -58,8 +64,8 @@ def nodes_that_search(cluster, search):
     return np.count_nonzero(searched() - before)
 
 
-def test_hits_are_the_same_with_any_proxy_replica_budget_and_number_of_nodes(tmp_path, _servers):
-    with run(tmp_path, _servers, same_hits.ENV) as cluster:
+def test_hits_are_the_same_with_any_proxy_replica_budget_and_number_of_nodes(run):
+    with run(same_hits.ENV) as cluster:
         clients, queries = clients_of(cluster), cluster.with_role("query-node")
         same_hits.create(clients[0])
         load(clients[0], replicas=3)
@@ -84,7 +90,7 @@ def test_hits_are_the_same_with_any_proxy_replica_budget_and_number_of_nodes(tmp
         same_hits.check(clients, expected, "with two replicas on three nodes")
 
 
-def test_a_new_proxy_visits_the_same_segments_of_a_divided_shard_as_a_whole_replica(tmp_path, _servers):
+def test_a_new_proxy_visits_the_same_segments_of_a_divided_shard_as_a_whole_replica(run):
     def search(client, **params):
         queries = large_shard.CENTRES[:40] + large_shard.CENTRES[40:80]
         return client.search(NAME, queries, search_params={"params": params})
@@ -95,7 +101,7 @@ def test_a_new_proxy_visits_the_same_segments_of_a_divided_shard_as_a_whole_repl
     def segments(client):
         return {it["segment"] for it in search(client, explain=True, recall=1)[0][0]["entity"]["$explain"]}
 
-    with run(tmp_path, _servers, large_shard.ENV) as cluster:
+    with run(large_shard.ENV) as cluster:
         client = clients_of(cluster)[0]
         large_shard.create(client)
         client.insert(NAME, [{"id": i, "v": vector} for i, vector in enumerate(large_shard.VECTORS)])

@@ -155,7 +155,10 @@ def check_hard(client: MilvusClient, found: list[list[Hits]]) -> None:
     for at, search in enumerate(SEARCHES):
         if not search.options:
             exact = replace(search, params={"recall": 1}).run(client, _queries(search, at))
-            recalls[search.field] += [_overlap(*pair) for pair in zip(found[at], exact, strict=True)]
+            own = [_overlap(*pair) for pair in zip(found[at], exact, strict=True)]
+            # Unless it is searched again, the shifted segment gives a shifted query only its share of the hits.
+            assert search != Search(search.field, 60) or min(own) > 0.8, (search, own)
+            recalls[search.field] += own
     assert all(0.7 < np.mean(it) < 0.999 for it in recalls.values()), {k: np.mean(it) for k, it in recalls.items()}
 
 
