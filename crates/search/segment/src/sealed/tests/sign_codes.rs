@@ -101,7 +101,8 @@ fn the_hits_of_a_sealed_segment_do_not_depend_on_its_codes_and_stay_within_a_bou
         });
         bounds.add_hits(std::slice::from_ref(&hits));
         let near = search(&coded, &spec, &bounds, cancel);
-        assert!(near.iter().all(|hit| hits[..3].contains(hit)));
+        let within = hits.iter().filter(|hit| hit.rank <= bounds.of(0));
+        assert!(near.len() >= 3 && near.iter().eq(within));
         assert_eq!(search(&uncoded, &spec, &bounds, &no_memory), near);
         let exact = search(&coded, &exactly(&spec), &Bounds::NONE, &no_memory);
         (hits, exact)

@@ -166,7 +166,8 @@ impl Node<'_> {
         for &segment in &self.segments {
             let parts = segment.parts_of_search(spec, 400_000);
             if parts.is_empty() {
-                let rows = 6 * ROWS as usize;
+                // With so many rows elsewhere, a graph often exceeds its share.
+                let rows = 20 * ROWS as usize;
                 let mut own = segment.candidates(spec, rows, &bounds, &|_| (), self.cancel)?;
                 self.add_noise(&mut own);
                 if has_bounds {
