@@ -113,7 +113,7 @@ class Run:
         return True
 
     def report_searches(self, what: str, **params: float) -> float:
-        """Prints what searches cost while live recall learns. Returns the CPU milliseconds of a single one."""
+        """Prints what the first searches cost. Returns the CPU milliseconds of a single one."""
         for query in np.tile(self.vectors.queries[TIMED:], (3, 1)):
             self.client.search(NAME, [query], limit=LIMIT, search_params={"params": params})
         single, batched = (min(self.search(TIMED, size, **params) for _ in range(3)) for size in (1, BATCH))
@@ -126,9 +126,9 @@ class Run:
         return single.cpu_ms
 
     def report_settled_searches(self) -> None:
-        """Prints what searches cost the query-nodes once live recall has learnt the effort, and takes few samples."""
+        """Prints what searches cost the query-nodes once live recall takes few samples."""
         for what, params in (("the default target", {}), ("a recall of 0.95", {"recall": 0.95})):
-            # The first round lets live recall learn.
+            # Live recall takes more samples in the first round.
             for _ in range(2):
                 began = self.cpu_seconds(self.cluster.with_role("query-node"))
                 distances = self.mean_distances(self.vectors.queries, params)

@@ -11,7 +11,7 @@ from typing import TypeVar
 import numpy as np
 from peers import PEERS
 from searches import TURN, Application, Params, Point, Searcher, fresh, in_turns
-from stored import COLLECTION, Stored
+from stored import Stored
 from workloads import FILTERS, KINDS, OWN, Workload
 
 T = TypeVar("T")
@@ -21,10 +21,8 @@ DEFAULT_TARGET = 0.98
 PLOTTED_TARGETS = (0.9, 0.99)
 #: Fixed efforts are doubled until they reach this recall.
 SWEPT_RECALL = 0.992
-#: The property with which a collection never searches with less effort than at the start.
-CAUTIOUS = {"search.lower_effort": "false"}
-#: The server has this many queries to find its effort, and this many to recover from a change.
-LEARNING, RECOVERY = 2_000, 1_000
+#: So many queries precede those that are timed, and so many follow a change before its recall is checked.
+WARM_UP, RECOVERY = 2_000, 1_000
 #: A target is timed over this many queries, and the time after a restart over this many.
 TIMED, RESTARTED = 5_000, 3_000
 #: The recall of so many queries in a row may be `DIP` below the target, and that of many `TOLERANCE`.
@@ -34,12 +32,12 @@ MAJORITY = 32
 #: After a restart, a server may spend so many CPU seconds for each row on reaching its full speed.
 RESTART_SECONDS_PER_ROW = 10e-6
 BEST_FIXED, BEST_PEER, TENTH = "the best fixed effort", "the best peer", "a tenth of the rows"
-ALLOWED, CHEAPEST = "ten CPU seconds for a million rows", "the cheapest"
+ALLOWED = "ten CPU seconds for a million rows"
 #: A search should cost at most so many times as much as each of these.
-GOALS = {BEST_FIXED: 1.5, BEST_PEER: 1.0, TENTH: 2.5, ALLOWED: 1.0, CHEAPEST: 1.25}
+GOALS = {BEST_FIXED: 1.5, BEST_PEER: 1.0, TENTH: 2.5, ALLOWED: 1.0}
 
 #: Holdfast's series in the plot.
-TARGETS, CAUTIOUS_DEFAULT, FIXED = "recall targets", "cautious default", "fixed efforts"
+TARGETS, FIXED = "recall targets", "fixed efforts"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -87,16 +85,11 @@ def cost(stored: Stored, results: Results) -> None:
     """CPU time and recall of targets, fixed efforts and peers."""
     options, own = stored.options, stored.workload(OWN)
     numbers = np.arange(len(own.queries))
-    results.series = {TARGETS: [], CAUTIOUS_DEFAULT: []}
+    results.series = {TARGETS: []}
     with fresh(stored) as application:
         efforts = _sweep(application, stored)
         timed = _curve([(_label(e), application.searcher(own, e), recall) for e, recall in efforts], own, TURN)
         results.series[FIXED] = [application.explain(own, e[0], point) for e, point in zip(efforts, timed, strict=True)]
-    with fresh(stored) as application:
-        application.client.alter_collection_properties(COLLECTION, CAUTIOUS)
-        _learn(application, stored, OWN, DEFAULT_TARGET)
-        (point,) = in_turns({"cautious": application.searcher(own, {})}, numbers)
-        results.series[CAUTIOUS_DEFAULT].append(application.explain(own, {}, point))
 
     peers = [PEERS[name](stored) for name in options.peers]
     for peer in peers:
@@ -106,11 +99,11 @@ def cost(stored: Stored, results: Results) -> None:
     for target in sorted({*options.targets, *PLOTTED_TARGETS}):
         params, name = _params(target), _name(target)
         with fresh(stored) as application:
-            _check_start(results, f"{name}, own queries", _learn(application, stored, OWN, target), target)
+            _check_start(results, f"{name}, own queries", _warm_up(application, stored, OWN, target), target)
             rivals: dict[str, list[Searcher]] = {}
             if target in options.targets:
-                # Live recall takes many samples of the first searches with fixed efforts. Those are not timed.
-                application.searcher(own, efforts[0][0])(own.stream(LEARNING))
+                # Live recall takes more samples of the first searches with fixed efforts. Those are not timed.
+                application.searcher(own, efforts[0][0])(own.stream(WARM_UP))
                 rivals[BEST_FIXED] = [application.searcher(own, effort) for effort in _around(efforts, target)]
                 reached = float(application.searcher(own, params)(numbers)[0].mean())
                 for peer in peers:
@@ -135,7 +128,7 @@ def start(stored: Stored, results: Results) -> None:
     target = stored.options.targets[0]
     for name in (*FILTERS, _extremes(stored)[1]):
         with fresh(stored) as application:
-            _check_start(results, f"{_name(target)}, {name}", _learn(application, stored, name, target), target)
+            _check_start(results, f"{_name(target)}, {name}", _warm_up(application, stored, name, target), target)
 
 
 def change(stored: Stored, results: Results) -> None:
@@ -144,7 +137,7 @@ def change(stored: Stored, results: Results) -> None:
     hard = stored.workload(hardest)
     for target in stored.options.targets:
         with fresh(stored) as application:
-            before = _learn(application, stored, easiest, target)
+            before = _warm_up(application, stored, easiest, target)
             after = application.recalls(hard, hard.stream(2 * RECOVERY), _params(target))
         what = f"{_name(target)}, from {easiest} to {hardest}"
         results.checks += [
@@ -158,14 +151,14 @@ def applications(stored: Stored, results: Results) -> None:
     easy, hard = map(stored.workload, _extremes(stored))
     target, turns = stored.options.targets[0], MAJORITY * RECOVERY
     mixes = {
-        "one repeated query": (np.zeros(LEARNING + turns, int), stored.workload(OWN)),
-        easy.name: (easy.stream(LEARNING + turns), hard),
+        "one repeated query": (np.zeros(WARM_UP + turns, int), stored.workload(OWN)),
+        easy.name: (easy.stream(WARM_UP + turns), hard),
     }
     for majority, (numbers, minority) in mixes.items():
         recalls = []
         with fresh(stored) as application:
-            application.recalls(easy, numbers[:LEARNING], _params(target))
-            for others, own in zip(numbers[LEARNING:].reshape(-1, MAJORITY), minority.stream(RECOVERY), strict=True):
+            application.recalls(easy, numbers[:WARM_UP], _params(target))
+            for others, own in zip(numbers[WARM_UP:].reshape(-1, MAJORITY), minority.stream(RECOVERY), strict=True):
                 application.call(easy, others, _params(target))
                 recalls.append(application.recalls(minority, np.array([own]), _params(target))[0])
         what = f"{_name(target)}, {minority.name} beside {majority}"
@@ -179,7 +172,7 @@ def restart(stored: Stored, results: Results) -> None:
     """How much more the first searches after a restart cost than later ones."""
     own, target = stored.workload(OWN), stored.options.targets[0]
     with fresh(stored) as application:
-        _learn(application, stored, OWN, target)
+        _warm_up(application, stored, OWN, target)
         application.searcher(own, _params(target))(own.stream(TIMED))
         application.server.restart()
         with contextlib.closing(Application(application.server, stored.options.batch)) as restarted:
@@ -192,23 +185,6 @@ def restart(stored: Stored, results: Results) -> None:
     results.checks.append(Check(what, first.recall, target - TOLERANCE))
 
 
-def runs(stored: Stored, results: Results) -> None:
-    """How much the cost differs among five servers that have learnt from the same queries in different orders."""
-    own, target = stored.workload(OWN), stored.options.targets[0]
-    with contextlib.ExitStack() as stack:
-        searchers = {}
-        for run in range(5):
-            application = stack.enter_context(fresh(stored))
-            application.recalls(own, own.stream(LEARNING, seed=run), _params(target))
-            searchers[f"run {run}"] = application.searcher(own, _params(target))
-        points = in_turns(searchers, own.stream(TIMED, seed=5))
-    times = [point.mean_ms for point in points]
-    what = f"{_name(target)}, the dearest of five runs over {CHEAPEST}"
-    results.ratios.append(Ratio(what, max(times) / min(times), GOALS[CHEAPEST]))
-    lowest = min(point.recall for point in points)
-    results.checks.append(Check(f"{_name(target)}, the worst of five runs", lowest, target - TOLERANCE))
-
-
 def growth(stored: Stored, results: Results) -> None:
     """The cost of a search over its cost with the first tenth of the rows."""
     vectors, target = stored.vectors, stored.options.targets[0]
@@ -219,7 +195,7 @@ def growth(stored: Stored, results: Results) -> None:
     with contextlib.ExitStack() as stack:
         running = {name: stack.enter_context(fresh(size)) for name, size in sizes.items()}
         for name, size in sizes.items():
-            _learn(running[name], size, OWN, target)
+            _warm_up(running[name], size, OWN, target)
         searchers = {name: running[name].searcher(size.workload(OWN), params) for name, size in sizes.items()}
         timed = in_turns(searchers, stored.workload(OWN).stream(TIMED, seed=1))
         small, large = (running[p.label].explain(sizes[p.label].workload(OWN), params, p) for p in timed)
@@ -241,7 +217,7 @@ def load(stored: Stored, results: Results) -> None:
 
 
 PARTS: dict[str, Callable[[Stored, Results], None]] = {
-    part.__name__: part for part in (cost, start, change, applications, restart, runs, growth, load)
+    part.__name__: part for part in (cost, start, change, applications, restart, growth, load)
 }
 
 
@@ -280,10 +256,10 @@ def _curve(settings: list[tuple[str, Searcher, float]], workload: Workload, turn
     return [dataclasses.replace(point, recall=recall) for point, (*_, recall) in zip(timed, settings, strict=True)]
 
 
-def _learn(application: Application, stored: Stored, name: str, target: float) -> np.ndarray:
-    """Sends the queries from which the server may learn, and returns their recalls."""
+def _warm_up(application: Application, stored: Stored, name: str, target: float) -> np.ndarray:
+    """Sends the first queries of a server, and returns their recalls."""
     workload = stored.workload(name)
-    return application.recalls(workload, workload.stream(LEARNING), _params(target))
+    return application.recalls(workload, workload.stream(WARM_UP), _params(target))
 
 
 def _check_start(results: Results, what: str, recalls: np.ndarray, target: float) -> None:

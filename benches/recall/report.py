@@ -8,12 +8,11 @@ from typing import Any
 import numpy as np
 from matplotlib import ticker
 from matplotlib.figure import Figure
-from parts import CAUTIOUS_DEFAULT, FIXED, TARGETS, Results
+from parts import FIXED, TARGETS, Results
 from peers import PEERS
 
 STYLES: dict[str, dict[str, Any]] = {
     TARGETS: {"color": "tab:red", "marker": "o", "linestyle": "", "zorder": 4},
-    CAUTIOUS_DEFAULT: {"color": "tab:red", "marker": "s", "markersize": 10, "fillstyle": "none", "linestyle": ""},
     FIXED: {"color": "tab:blue", "marker": ".", "linewidth": 2},
     "SymphonyQG": {"color": "tab:purple", "marker": "."},
     "ScaNN": {"color": "tab:orange", "marker": "."},
@@ -28,7 +27,7 @@ LOWEST, HIGHEST = 0.8, 0.9995
 def tables(results: Results) -> str:
     """What was measured on one set, as Markdown."""
     lines = [f"## {results.title}"]
-    if points := [point for name in (TARGETS, CAUTIOUS_DEFAULT, FIXED) for point in results.series.get(name, [])]:
+    if points := [point for name in (TARGETS, FIXED) for point in results.series.get(name, [])]:
         lines += [
             "",
             "| search | recall | ms, median | ms, mean | distances | methods |",
@@ -65,7 +64,7 @@ def plot(measured: list[Results], path: Path) -> None:
             # The last point to the left of the plot stays, so that its line enters from the side.
             points = points[max(sum(point.recall < LOWEST for point in points) - 1, 0) :]
             recalls = [min(point.recall, HIGHEST) for point in points]
-            times = [point.mean_ms if name in (TARGETS, CAUTIOUS_DEFAULT) else point.ms for point in points]
+            times = [point.mean_ms if name == TARGETS else point.ms for point in points]
             panel.plot(recalls, times, label=name if name in PEERS else f"Holdfast, {name}", **STYLES[name])
             if name == TARGETS:
                 _label(panel, [point.label for point in points], recalls, times)

@@ -89,8 +89,6 @@ class Stored:
                 }
                 figures |= {"segments": segments, "served_by": kinds}
                 client.close()
-            # The servers on copies of this folder must learn their efforts themselves.
-            shutil.rmtree(self.folder / "data" / "objects" / "recall", ignore_errors=True)
             record.write_text(json.dumps(figures))
         return json.loads(record.read_text())
 
@@ -120,7 +118,7 @@ class Stored:
 
     @contextlib.contextmanager
     def server(self) -> Iterator[Server]:
-        """A server on a new copy of the data directory. It has learnt nothing from earlier searches."""
+        """A server on a new copy of the data directory."""
         self.load()
         with tempfile.TemporaryDirectory(prefix="copy-", dir=self.folder) as temporary:
             copy = Path(temporary) / "data"

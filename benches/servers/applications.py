@@ -22,7 +22,7 @@ from workload import Workload
 
 #: The calls of one turn.
 CALLS = 100
-#: Holdfast learns the effort for each kind of search from this many calls, as the peers are tuned before their turns.
+#: Holdfast gets this many calls of each kind of search before its turns, as the peers are tuned before theirs.
 LEARNING_CALLS = 1_000
 #: The purpose of the files below a folder of this name, in Holdfast and in Qdrant Edge.
 PURPOSES = {
@@ -60,7 +60,7 @@ class Application:
         return {"cpu": 1e3 * cpu / len(numbers), "latency": 1e3 * elapsed / len(numbers), "recall": recall}
 
     def teach(self, engine: engines.Engine, case: Case, first: int) -> None:
-        """Makes the searches from which Holdfast learns. Their numbers begin at `first`."""
+        """Makes the searches that warm Holdfast up. Their numbers begin at `first`."""
         for number in range(first, first + LEARNING_CALLS):
             _store(engine).nearest(self._queries[number % len(self._queries)], case.condition(number))
 

@@ -23,7 +23,6 @@
 //! | `standalone`        | a process with all roles, over embedded stores                    |
 //! | `server`            | a process with one or more roles of a cluster, over etcd          |
 //! | `roles`             | starts the roles of either                                        |
-//! | `recall_samples`    | where the proxy keeps its samples of live recall                  |
 //! | `site`              | other regions, and seeding before the roles start                 |
 //! | `login`             | whether clients must log in                                       |
 //! | `reload`            | reads the settings again at SIGHUP                                |
@@ -46,7 +45,6 @@ mod import;
 mod kubernetes;
 mod login;
 mod program;
-mod recall_samples;
 mod reload;
 mod roles;
 mod scrub;

@@ -36,9 +36,7 @@ use holdfast_wal::Wal;
 use holdfast_worker::WorkerService;
 use tokio::sync::watch;
 
-use crate::{
-    VERSION, allocator, recall_samples::StoredSamples, server::membership::Cluster, site::Site,
-};
+use crate::{VERSION, allocator, server::membership::Cluster, site::Site};
 
 /// Time for pending writes to finish at shutdown.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -374,8 +372,6 @@ impl Process<'_> {
                 files: config.locations().import_files(&config.import),
             },
         )
-        .with_other_proxies(cluster.map(Cluster::other_proxies))
-        .with_sample_store(Arc::new(StoredSamples(Arc::clone(&components.store))))
         .with_keys(components.store.keys().clone())
         .with_space(space_in(Arc::clone(&components.store)))
         .with_window_min(config.recovery.window_min_of_tenants())
@@ -422,7 +418,6 @@ impl Process<'_> {
             ),
         );
         services.importer = config.has(ConfiguredRole::Worker).then(|| proxy.importer());
-        services.recent_queries = Some(proxy.recent_queries());
         let imports = proxy.import_executor(cluster.map(Cluster::import_workers));
         let executors = vec![imports, proxy.embedding_executor()];
         let shared_config = Arc::new(config.clone());

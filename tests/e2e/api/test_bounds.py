@@ -35,8 +35,6 @@ def search(client, name, queries, partitions=None, **params):
 
 def test_a_graph_that_cannot_beat_the_bound_does_less_and_hits_do_not_depend_on_threads(client, name):
     create(client, name, {"near": (0, NEAR), "far": (len(NEAR), FAR)}, "HNSW")
-    # Otherwise the effort may fall between two searches whose hits are compared.
-    client.alter_collection_properties(name, {"search.lower_effort": False})
     client.flush(name)
     wait_for_indexes(client, name)
 

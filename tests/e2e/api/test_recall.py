@@ -50,7 +50,6 @@ def l2(queries, rows=ROWS):
 
 @pytest.fixture(scope="module")
 def graph(shared_client, module_collection):
-    """Gets too few queries for the server to measure and correct them."""
     fill(shared_client, module_collection, ROWS, "HNSW", efConstruction=64)
     return module_collection
 
@@ -100,61 +99,36 @@ def test_a_search_returns_its_recall_on_request(client, graph):
 
 
 @pytest.mark.process
-def test_live_queries_are_measured_and_their_effort_is_corrected(server, client, name):
+def test_a_repeated_query_with_a_fixed_effort_is_measured_once(server, client, name):
     def metric(ending, effort):
         lines = re.findall(rf"^holdfast_collection_recall{ending}{{(.*)}} (\S+)$", server.get("/metrics")[1], re.M)
         return next((float(value) for of, value in lines if f'"{name}"' in of and f'"{effort}"' in of), None)
 
     fill(client, name, ROWS, "HNSW", efConstruction=100)
-    assert metric("", "target") is None
-    # The queries that the index misjudges most.
-    first = recalls(search(client, name, PAIRS[:200], recall=0.9), l2(PAIRS[:200]))
-    hard = np.tile(PAIRS[np.argsort(first)[:20]], (5, 1))
-    assert np.sort(first)[:20].mean() < 0.8
-
-    def is_corrected():
-        return recalls(search(client, name, hard, recall=0.9), l2(hard)).mean() >= 0.85
-
-    wait_until("the hard queries are near their target", is_corrected, timeout=180)
-    assert metric("_correction", "target") > 1
-    assert metric("_target", "target") == pytest.approx(0.9)
-
-    same = np.tile(hard[0], (300, 1))
+    assert metric("", "fixed") is None
+    found = recalls(search(client, name, PAIRS[:10], recall=0.7), l2(PAIRS[:10]))
+    same = np.tile(PAIRS[found.argmin()], (1_000, 1))
     true = recalls(search(client, name, same, ef=10)[:1], l2(same[:1]))[0]
     wait_until("a fixed effort is measured", lambda: metric("_samples_total", "fixed"))
-    assert metric("", "fixed") == pytest.approx(true, abs=1e-4) and metric("_samples_total", "fixed") == 1
+    assert metric("", "fixed") == pytest.approx(true, abs=1e-4) and true < 1
+    assert metric("_samples_total", "fixed") == 1
 
 
-@pytest.mark.process
-def test_the_effort_falls_for_easy_queries_and_returns_for_hard_ones(server, client, name):
-    def effort(queries):
-        return np.median([work(client, name, [query], recall=0.95)["effort"] for query in queries])
+def test_the_effort_of_a_collection_widens_all_searches_that_fix_none(client, graph):
+    def efforts_and_distances():
+        works = [work(client, graph, OWN[:20], **params) for params in ({"recall": 0.7}, {"ef": 20})]
+        return [(it["effort"], it["distances"]) for it in works]
 
-    def distances(queries):
-        return work(client, name, queries, recall=0.95)["distances"]
-
-    def recall(queries):
-        return recalls(search(client, name, queries, recall=0.95), l2(queries)).mean()
-
-    def is_lowered():
-        assert recall(OWN) >= 0.92
-        return effort(OWN[:9]) < 0.5
-
-    fill(client, name, ROWS, "HNSW", efConstruction=100)
-    start = work(client, name, OWN[:50], recall=0.95)
-    assert start["effort"] == 1 and work(client, name, OWN[:1], ef=20)["effort"] is None
-    wait_until("the effort is lowered", is_lowered, timeout=180)
-    assert np.median([distances([query]) for query in OWN[:9]]) < start["distances"] / 50
-    assert re.search(rf'^holdfast_collection_search_effort{{.*"{name}".*}} 0\.', server.get("/metrics")[1], re.M)
-
-    client.alter_collection_properties(name, {"search.lower_effort": False})
-    assert distances(OWN[:50]) == start["distances"]
-    client.drop_collection_properties(name, ["search.lower_effort"])
-
-    # The first of some other queries already get the effort of the start, and the easy ones keep theirs.
-    assert effort(MEANS[:9]) >= 1
-    assert recall(MEANS[:100]) >= 0.88
-    assert effort(OWN[:9]) < 0.5
+    (effort, distances), fixed = efforts_and_distances()
+    assert (effort, fixed[0]) == (1, None)
+    same_target = [hits.ids for hits in search(client, graph, OWN[:20], recall=0.9)]
+    client.alter_collection_properties(graph, {"search.effort": 2})
+    try:
+        (effort, wider), still_fixed = efforts_and_distances()
+        assert (effort, still_fixed) == (2, fixed) and wider > distances
+        assert [hits.ids for hits in search(client, graph, OWN[:20], recall=0.7)] == same_target
+    finally:
+        client.drop_collection_properties(graph, ["search.effort"])
 
 
 def test_lists_with_long_rows_do_not_displace_the_list_of_the_query(client, name):
@@ -183,27 +157,6 @@ def test_pages_by_offset_repeat_no_row_and_show_what_an_earlier_page_has_missed(
     best = np.argsort(l2(queries))[:, :10]
     on_any_page = np.mean([np.isin(true, keys) for true, keys in zip(best, shown, strict=True)])
     assert on_any_page > recalls(pages[0], l2(queries)).mean()
-
-
-def test_pages_by_offset_skip_no_row_when_rows_change_or_another_filter_is_paged(client, name):
-    client.create_collection(name, 2, vector_field_name="v", metric_type="L2", consistency_level="Strong")
-
-    def insert(keys):
-        client.insert(name, [{"id": key, "v": [key, 0]} for key in keys])
-
-    def page(number, least=0):
-        options = {"filter": "id >= {least}", "filter_params": {"least": least}}
-        return client.search(name, [[0, 0]], limit=3, offset=3 * number, **options)[0].ids
-
-    insert(range(10, 30))
-    assert (page(0), page(0, least=13)) == ([10, 11, 12], [13, 14, 15])
-    assert (page(1), page(1, least=13)) == ([13, 14, 15], [16, 17, 18])
-    client.delete(name, ids=[10, 14])
-    assert page(2) == [16, 17, 18]
-    insert([1, 2])
-    assert page(3) == [1, 2, 19]
-    # A client that begins again also gets the rows that the new ones have pushed down.
-    assert [page(number) for number in (0, 1, 3, 2)] == [[1, 2, 11], [12, 13, 15], [19, 20, 21], [16, 17, 18]]
 
 
 def test_the_pages_of_an_iterator_have_the_nearest_rows_that_pass(client, name):

@@ -437,8 +437,10 @@ def test_recall_is_measured_against_an_exact_search(page, open_server):
     wait_until(
         "the index serves", lambda: min(client.search("noise", vectors[:9], search_params=poor).recalls) < 1, timeout=90
     )
+    client.alter_collection_properties("noise", {"search.effort": 4})
     client.close()
     page.goto(f"{open_server.http}/ui/#/collection?db=recall&name=noise&tab=recall")
+    expect(page.get_by_text("Searches make 4 times the calibrated effort.")).to_be_visible()
 
     def measure(effort, value):
         field(page, "Effort").select_option(effort)

@@ -1,11 +1,12 @@
-"""Proxies learn their efforts separately, and still agree on pages. A new one begins with what others have learnt."""
+"""All proxies give the same pages, and raise the effort of a collection together."""
 
+import bulk
 import numpy as np
 import pytest
 import query_kinds
 from cluster import SEPARATE_ROLES, run_cluster
 from pymilvus import MilvusClient
-from query_kinds import LISTS, SHOP, effort, learn, pages, search
+from query_kinds import GRAPH, LIMIT, LOW_TARGET, SHOP, effort, search
 from server import wait_until
 
 pytestmark = [pytest.mark.process, pytest.mark.slow, pytest.mark.timeout(600)]
@@ -13,29 +14,44 @@ pytestmark = [pytest.mark.process, pytest.mark.slow, pytest.mark.timeout(600)]
 
 @pytest.fixture
 def cluster(tmp_path, _servers):
-    with run_cluster(tmp_path, SEPARATE_ROLES, _servers) as running:
+    env = {"HOLDFAST_COORDINATOR__SCHEDULING_INTERVAL": "100ms"}
+    with run_cluster(tmp_path, SEPARATE_ROLES, _servers, env=env) as running:
         yield running
 
 
-def test_pages_fit_together_across_proxies_and_a_new_proxy_has_the_learnt_effort(cluster):
-    random = np.random.default_rng(1)
-    queries = SHOP.draw(random, 60)
+def test_proxies_agree_on_pages_and_raise_the_effort_by_one_step(cluster):
     proxies = cluster.with_role("proxy")
     one, other = (MilvusClient(proxy.uri) for proxy in proxies)
-    query_kinds.create(one, "c", LISTS)
-    # Too few queries for samples, so this proxy keeps the calibrated effort.
-    calibrated = search(other, "c", queries[:30])
-    learn(one, "c", random)
-    lowered = search(one, "c", queries[30:])
-    later = pages([other, one], "c", queries)
-    assert {len({*keys, *more}) for keys, more in zip(calibrated + lowered, later, strict=True)} == {50}
-    assert lowered != search(other, "c", queries[30:])
+    query_kinds.create(one, "c", GRAPH)
+    hard = query_kinds.misjudged(one, "c")
 
-    def is_lowered_at_a_new_proxy():
-        proxies[1].kill9()
-        cluster.start_missing()
-        client = MilvusClient(proxies[1].uri, dedicated=True)
-        return any(effort(client, "c", query) < 1 for query in SHOP.draw(random, 120))
+    def pages(*clients):
+        found = [search(it, "c", hard[:40], offset=n * LIMIT, **LOW_TARGET) for n, it in enumerate(clients)]
+        return np.hstack(found).tolist()
 
-    # 120 queries are too few to learn from. The first proxy may not have saved its samples yet.
-    wait_until("a new proxy lowers the effort without samples of its own", is_lowered_at_a_new_proxy, 120)
+    found = pages(one, other, one, other, one)
+    assert found == pages(other, one, other, one, other)
+    assert {len(set(keys)) for keys in found} == {5 * LIMIT}
+
+    # The search for the hard queries was measured too, and would dilute their samples.
+    proxies[0].kill9()
+    cluster.start_missing()
+    one = MilvusClient(proxies[0].uri, dedicated=True)
+    query_kinds.raise_effort([one, other], "c", hard)
+    for client in (one, other):
+        wait_until("the proxy has the effort", lambda client=client: effort(client, "c", SHOP.rows[0]) == 2)
+
+
+def test_a_collection_that_is_searched_gets_a_denser_graph(cluster):
+    client = MilvusClient(cluster.with_role("proxy")[0].uri)
+    rows = np.random.default_rng(1).random((50_000, 4), np.float32)
+    client.create_collection("c", 4, vector_field_name="v", metric_type="L2", enable_dynamic_field=False)
+    bulk.insert(client, "c", 0, rows)
+    client.flush("c")
+
+    def served_by():
+        return client.describe_index("c", "v").get("served_by", "")
+
+    wait_until("the graph is built", lambda: served_by().startswith("HNSW (M 16, efConstruction 80"), 180)
+    client.search("c", list(rows[:300]))
+    wait_until("the graph is denser", lambda: "efConstruction 200" in served_by(), 180)

@@ -147,5 +147,4 @@ def test_live_recall_leaves_out_the_exact_answers_of_small_namespaces(start_serv
     search("small", 300)
     wait_until("the large namespace uses its index", lambda: true_recall() < 1)
     wait_until("the recall is measured", measured)
-    # A sample keeps its share of missed hits in 16 bits.
-    assert float(measured()[1]) == pytest.approx(true_recall(), abs=1 / 65_535)
+    assert float(measured()[1]) == pytest.approx(true_recall(), abs=1e-6)

@@ -11,12 +11,13 @@ import numpy as np
 import pytest
 import query_kinds
 from pymilvus import MilvusClient
-from query_kinds import GRAPH, KINDS, LIMIT, LISTS, TENANTS, metric
+from query_kinds import GRAPH, KINDS, LIMIT, LISTS, SHOP, TENANTS, metric
 from rest_client import Rest
 
 pytestmark = [pytest.mark.process, pytest.mark.slow, pytest.mark.timeout(600)]
 
 TARGET, WINDOW = 0.98, 200
+SEEDS = range(int(os.environ.get("HOLDFAST_MIXES", "2")))
 REPEATED = ("one query", "one query with noise")
 EASY, HARD = (*REPEATED, "stored rows", "new vectors"), ("new vectors", "means of rows", "harder tenant")
 
@@ -63,7 +64,7 @@ def connections(server, random):
             client.close()
 
 
-@pytest.mark.parametrize("seed", range(int(os.environ.get("HOLDFAST_MIXES", "2"))))
+@pytest.mark.parametrize("seed", SEEDS)
 def test_each_kind_of_queries_reaches_the_target_and_the_metric_shows_their_mean(start_server, seed):
     random, server = np.random.default_rng(seed), start_server()
     is_shared = seed % 4 >= 2
@@ -91,3 +92,22 @@ def test_each_kind_of_queries_reaches_the_target_and_the_metric_shows_their_mean
     print(f"the metrics show the recall {shown:.3f} of {np.mean(different):.3f}, and the effort {effort:.3f}")
     assert shown == pytest.approx(np.mean(different), abs=0.01)
     assert metric(server, "c", "recall_samples_total") <= len(different) + 10
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_each_kind_of_queries_reaches_the_target_right_after_a_merge(start_server, seed):
+    random, server = np.random.default_rng(seed), start_server()
+    is_shared = seed % 4 >= 2
+    with contextlib.closing(MilvusClient(server.uri)) as client:
+        query_kinds.create(client, "c", (GRAPH, LISTS)[seed % 2], shared=is_shared, flushes=2)
+        for _ in range(40):
+            query_kinds.search(client, "c", SHOP.stored(random, 25), query_kinds.scope("shop", is_shared))
+        query_kinds.merge(client, "c")
+    for kind in ("new vectors", "means of rows", "harder tenant"):
+        tenant, draw = KINDS[kind]
+        queries = draw(random, WINDOW).astype("f")
+        with contextlib.closing(MilvusClient(server.uri)) as client:
+            found = query_kinds.search(client, "c", queries, query_kinds.scope(tenant, is_shared))
+        recall = TENANTS[tenant].recalls(queries, found).mean()
+        print(f"{kind}: the first {WINDOW} queries after the merge have the recall {recall:.3f}")
+        assert recall >= TARGET - 0.02, kind

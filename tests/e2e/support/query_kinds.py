@@ -12,6 +12,8 @@ from server import wait_until
 
 DIM, LIMIT = 48, 10
 GRAPH, LISTS = ("HNSW", {"efConstruction": 100}), ("IVF_FLAT", {})
+#: The options of a search whose target an index misses for many single queries.
+LOW_TARGET = {"search_params": {"params": {"recall": 0.9}}}
 
 
 class Tenant:
@@ -56,20 +58,37 @@ KINDS = {
 }
 
 
-def create(client, name: str, index: tuple[str, dict], shared: bool = False) -> None:
-    """Stores the rows of both tenants, and waits for their index. Each has a partition, unless they have a `shared` one."""
+def create(client, name: str, index: tuple[str, dict], shared: bool = False, flushes: int = 1) -> None:
+    """Stores the rows of both tenants, and waits for their index. Each has a partition, unless they have a `shared` one.
+    Only `merge` joins the segments of several `flushes`.
+    """
     schema = client.create_schema().add_field("id", DataType.INT64, is_primary=True)
     schema.add_field("v", DataType.FLOAT_VECTOR, dim=DIM)
     params = client.prepare_index_params()
     params.add_index("v", index_type=index[0], metric_type="L2", params=index[1])
-    client.create_collection(name, schema=schema, index_params=params)
-    for partition, tenant in TENANTS.items():
-        if not shared:
-            client.create_partition(name, partition)
-        request = bulk.insert_request(name, range(tenant.first_key, tenant.first_key + len(tenant.rows)), tenant.rows)
-        request.partition_name = "" if shared else partition
-        bulk.send(client, request, timeout=600)
-    client.flush(name)
+    properties = {"collection.autocompaction.enabled": "false"}
+    client.create_collection(name, schema=schema, index_params=params, properties=properties)
+    for partition in () if shared else TENANTS:
+        client.create_partition(name, partition)
+    for flush in range(flushes):
+        for partition, tenant in TENANTS.items():
+            keys = range(tenant.first_key, tenant.first_key + len(tenant.rows))
+            request = bulk.insert_request(name, keys[flush::flushes], tenant.rows[flush::flushes])
+            request.partition_name = "" if shared else partition
+            bulk.send(client, request, timeout=600)
+        client.flush(name)
+    wait_for_indexes(client, name)
+
+
+def merge(client, name: str) -> None:
+    """Merges the segments of each partition, and waits until the new ones are searched with their index."""
+
+    def served() -> set[int]:
+        return {segment.segmentID for segment in client._get_connection().get_query_segment_info(name)}
+
+    before = served()
+    client.compact(name)
+    wait_until("the segments are merged", lambda: before.isdisjoint(served()), timeout=180)
     wait_for_indexes(client, name)
 
 
@@ -98,18 +117,22 @@ def metric(server, name: str, series: str) -> float | None:
     return next((float(value) for labels, value in lines if f'"{name}"' in labels and "fixed" not in labels), None)
 
 
-def learn(client, name: str, random: np.random.Generator) -> None:
-    """Sends a thousand new vectors, and more until their effort is lowered."""
+def misjudged(client, name: str) -> np.ndarray:
+    """Different queries whose mean recall is far below the `LOW_TARGET`: the worst tenth of some means of two rows."""
+    queries = SHOP.stored(np.random.default_rng(2), 4_000, 2)
+    found = [keys for part in np.split(queries, 8) for keys in search(client, name, part, **LOW_TARGET)]
+    recalls = SHOP.recalls(queries, found)
+    worst = np.argsort(recalls)[:400]
+    assert recalls[worst].mean() < 0.83
+    return queries[worst]
 
-    def is_lowered() -> bool:
-        for _ in range(20):
-            search(client, name, SHOP.draw(random, 50))
-        return np.median([effort(client, name, query) for query in SHOP.draw(random, 5)]) < 1
 
-    wait_until("the effort is lowered", is_lowered, timeout=180)
+def raise_effort(clients, name: str, queries: np.ndarray) -> None:
+    """Has each client send the `misjudged` queries until the collection has an effort, which must be the next step."""
 
+    def raised() -> str | None:
+        for client in clients:
+            search(client, name, queries, **LOW_TARGET)
+        return clients[0].describe_collection(name)["properties"].get("search.effort")
 
-def pages(clients, name: str, queries: np.ndarray) -> list[list[int]]:
-    """The keys on the pages 2 to 5 of each query. The clients take turns."""
-    found = [search(clients[page % len(clients)], name, queries, offset=page * LIMIT) for page in range(1, 5)]
-    return np.hstack(found).tolist()
+    assert wait_until("the effort is raised", raised, timeout=300) == "2"

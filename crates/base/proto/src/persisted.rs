@@ -30,10 +30,6 @@ pub mod member {
 pub mod mirror {
     tonic::include_proto!("holdfast.persisted.mirror");
 }
-/// The samples of live recall.
-pub mod recall {
-    tonic::include_proto!("holdfast.persisted.recall");
-}
 /// Records of a channel's log.
 pub mod record {
     tonic::include_proto!("holdfast.persisted.record");

@@ -38,6 +38,4 @@ pub mod worker;
 pub mod write;
 
 pub use clients::NodeClients;
-pub use traits::{
-    Coordinator, Importer, QueryNode, Reader, RecentQueries, StreamNode, Topology, Worker,
-};
+pub use traits::{Coordinator, Importer, QueryNode, Reader, StreamNode, Topology, Worker};

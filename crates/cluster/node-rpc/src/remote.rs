@@ -10,7 +10,7 @@ use std::{
 use async_trait::async_trait;
 use holdfast_meta::Catalog;
 use holdfast_node_api::{
-    Coordinator, Importer, NodeClients, QueryNode, RecentQueries, StreamNode, Topology, Worker,
+    Coordinator, Importer, NodeClients, QueryNode, StreamNode, Topology, Worker,
     calls::{Call, Handle, Idempotency, Service},
 };
 use holdfast_proto::{
@@ -139,12 +139,6 @@ impl RemoteNodes {
     #[must_use]
     pub fn importer(&self, address: &str) -> Arc<dyn Importer> {
         self.client::<dyn Importer>(address)
-    }
-
-    /// Returns a client for the service of the proxy at `address`.
-    #[must_use]
-    pub fn recent_queries(&self, address: &str) -> Arc<dyn RecentQueries> {
-        self.client::<dyn RecentQueries>(address)
     }
 
     fn client<S: Service + ?Sized>(&self, address: &str) -> Arc<Client> {

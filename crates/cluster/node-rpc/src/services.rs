@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use holdfast_meta::Catalog;
-use holdfast_node_api::{Coordinator, Importer, QueryNode, RecentQueries, StreamNode, Worker};
+use holdfast_node_api::{Coordinator, Importer, QueryNode, StreamNode, Worker};
 use holdfast_proto::{internal::node::clock_server::ClockServer, unary::Outgoing};
 use holdfast_runtime::{CpuPool, SteadyClock, trace_context};
 use holdfast_types::{CollectionId, Failure};
@@ -40,8 +40,6 @@ pub struct Services {
     pub worker: Option<Arc<dyn Worker>>,
     /// The worker's service for bulk imports.
     pub importer: Option<Arc<dyn Importer>>,
-    /// The proxy's service for other proxies.
-    pub recent_queries: Option<Arc<dyn RecentQueries>>,
     /// The clock, which other processes compare with their own.
     pub clock: Option<Arc<SteadyClock>>,
     /// Answers the probes of other members, which arrive as calls to the clock.
@@ -78,7 +76,6 @@ pub fn routes(services: Services, cluster: ClusterId, catalog: Arc<Catalog>) -> 
         coordinator,
         worker,
         importer,
-        recent_queries,
         clock,
         probes,
         pool,
@@ -96,14 +93,7 @@ pub fn routes(services: Services, cluster: ClusterId, catalog: Arc<Catalog>) -> 
             })*
         };
     }
-    serve!(
-        stream_node,
-        query_node,
-        coordinator,
-        worker,
-        importer,
-        recent_queries
-    );
+    serve!(stream_node, query_node, coordinator, worker, importer);
     if let Some(clock) = clock {
         routes.add_service(ClockServer::new(ClockService {
             probes,

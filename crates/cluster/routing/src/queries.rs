@@ -514,6 +514,17 @@ impl QueryNode for QueryRouter {
         Err(not_routed())
     }
 
+    /// The sum over the nodes that answer. Those of release 0.7.0 don't.
+    async fn searched_queries(&self, collection: CollectionId) -> Result<u64, Failure> {
+        let nodes = self.0.nodes()?;
+        let answers = nodes.iter().map(|node| async {
+            let service = self.0.clients.query_node(&node.address);
+            timeout(NODE_TIMEOUT, service.searched_queries(collection)).await
+        });
+        let answers = join_all(answers).await;
+        Ok(answers.into_iter().flatten().flatten().sum())
+    }
+
     async fn segments(&self, collection: CollectionId) -> Result<Vec<LoadedSegment>, Failure> {
         let nodes = self.0.nodes()?;
         let answers = nodes.iter().map(|node| async {

@@ -105,20 +105,6 @@ impl Cluster {
         })
     }
 
-    /// Returns a function that lists the proxies of other processes.
-    pub(crate) fn other_proxies(&self) -> holdfast_proxy::ListProxies {
-        let members = self.members.clone();
-        let remote = Arc::clone(&self.remote);
-        let me = Arc::clone(&self.me.node);
-        Arc::new(move || {
-            let proxies = members.of(holdfast_members::MemberRole::Proxy).into_iter();
-            let others = proxies.filter(|proxy| proxy.node != me);
-            others
-                .map(|it| remote.recent_queries(&it.address))
-                .collect()
-        })
-    }
-
     /// A router to the active coordinator.
     pub(crate) fn route_to_coordinator(&self, local: &Services) -> Arc<dyn Coordinator> {
         let members = self.members.clone();

@@ -125,7 +125,7 @@ pub(crate) struct CollectionReport {
 }
 
 /// The row count of a collection, including unflushed rows.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct RowCount {
     pub(crate) id: i64,
     pub(crate) database: String,
@@ -137,6 +137,9 @@ pub(crate) struct RowCount {
     pub(crate) is_exact: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) indexing: Option<IndexingStatus>,
+    /// The effort of its searches. Release 0.7.0 reports none.
+    #[serde(default)]
+    pub(crate) search_effort: Option<f32>,
 }
 
 /// The bytes of a collection in the store.

@@ -86,6 +86,7 @@ impl AdminService {
             rows: None,
             is_exact: false,
             indexing: None,
+            search_effort: Some(meta.search_effort()),
         }));
         let estimating = Vec::from_iter(counts.iter_mut().map(|it| self.estimate(it).boxed()));
         run_until(deadline, estimating).await;

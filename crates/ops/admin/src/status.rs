@@ -251,6 +251,10 @@ pub struct CollectionStatus {
     /// How far its graphs and IVF lists are, unless all are built.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub indexing: Option<IndexingStatus>,
+    /// Its property `search.effort`: how many times wider than calibrated its searches are. Absent if no
+    /// process has reported it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub search_effort: Option<f32>,
     /// Its bytes in the store. Absent until the active coordinator has measured them, if that is of
     /// release 0.6.0, or if a manifest is damaged.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -202,6 +202,7 @@ fn example() -> Cluster {
         rows,
         is_exact: true,
         indexing: None,
+        search_effort: Some(1.0),
     };
     Cluster {
         members: vec![

@@ -15,8 +15,8 @@ use holdfast_proto::{
     },
 };
 use holdfast_types::property::{
-    self, GIVEN_KEYS, HIGH_KEYS, ISOLATION, KEY_FLOOR, MISSING_KEYS_DIFFER, NAMESPACE_SHARDING,
-    TIMEZONE, TTL, WINDOW, is_false, is_on, is_placement,
+    self, EFFORT, GIVEN_KEYS, HIGH_KEYS, ISOLATION, KEY_FLOOR, MISSING_KEYS_DIFFER,
+    NAMESPACE_SHARDING, TIMEZONE, TTL, WINDOW, is_false, is_on, is_placement,
 };
 use holdfast_types::{Cause, stored_as::STORED_AS};
 use prost::Message;
@@ -30,7 +30,8 @@ use crate::{
 };
 
 /// Properties that a copy may have although its source does not.
-const OF_TARGET: [&str; 6] = [
+const OF_TARGET: [&str; 7] = [
+    EFFORT,
     MISSING_KEYS_DIFFER,
     GIVEN_KEYS,
     KEY_FLOOR,

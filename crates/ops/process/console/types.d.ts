@@ -128,6 +128,7 @@ interface ClusterStatus {
     rows: number | null;
     rows_are_estimated: boolean;
     indexing?: { summary: string };
+    search_effort?: number;
     stored?: StoredBytes;
     replicas: number;
     nodes: { node: string; segments: number; rows: number; bytes: number; opening: number }[];

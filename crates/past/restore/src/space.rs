@@ -133,10 +133,7 @@ impl Space {
         Box::pin(self.window.history.copy_oldest_base()).await;
         self.sweep_archives(passes, &checkpoints?, &kept, Pace::Routine)
             .await?;
-        let exists = |id| self.catalog.snapshot().collection(id).is_some();
-        let now_ms = self.time_of_pass().unix_ms;
-        let sweep = self.store.sweep_recall_samples(exists, now_ms);
-        Ok(Box::pin(sweep).await?)
+        Ok(Box::pin(self.store.delete_recall_samples()).await?)
     }
 
     /// Gives up the history before `cut`, and deletes at once what nothing needs.

@@ -83,6 +83,13 @@ impl CollectionMeta {
         }
     }
 
+    /// The value of [`EFFORT`], or 1.
+    #[must_use]
+    pub fn search_effort(&self) -> f32 {
+        let value = self.properties.get(EFFORT);
+        value.and_then(|v| parse_effort(v)).unwrap_or(1.0)
+    }
+
     /// The value of [`KEY_FLOOR`], or 0.
     #[must_use]
     pub fn key_floor(&self) -> i64 {

@@ -25,7 +25,7 @@
 //! | [`timeline`]   | whose history the archive and the recovery window belong to                 |
 //! | [`second_bucket`] | another store that gets the history continuously                         |
 //! | [`models`]     | the files of local embedding models                                         |
-//! | `recall_samples` | what proxies have measured about the recall of searches                   |
+//! | `recall_samples` | deletes the samples of live recall that release 0.7.0 has stored          |
 //! | [`replica`]    | objects between the stores of a primary and a standby site                  |
 //! | [`salvage`]    | records that only a former primary site had                                 |
 //! | [`staging`]    | what a site has received for seeding, until it is installed                 |

@@ -15,6 +15,7 @@
 //! | `truncation`   | removes all rows of a collection, once                            |
 //! | `known_id`     | changes that are meant for a collection or database by its id     |
 //! | `properties`   | which properties are accepted, and what they mean                 |
+//! | `search_effort` | raises the effort of searches that miss their recall target      |
 //! | `fields`       | DDL of fields                                                     |
 //! | `shadows`      | DDL of the shadow fields by which a collection changes its model  |
 //! | `structs`      | DDL of arrays of structs                                          |
@@ -79,6 +80,7 @@ mod reconcile;
 mod refinement;
 mod relocate;
 mod restores;
+mod search_effort;
 pub mod service;
 mod shadows;
 mod sites;

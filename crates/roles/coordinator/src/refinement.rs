@@ -2,9 +2,9 @@
 //!
 //! That takes several times as long as the first graphs did, and pays only if the result is searched
 //! for long. So it waits until a shard rests and its collection is searched. A collection counts as
-//! searched once a proxy has stored samples of its live recall, which takes some hundred different queries.
+//! searched once the query-nodes have answered some hundred queries of it.
 
-use std::{collections::HashSet, time::Duration};
+use std::collections::HashSet;
 
 use holdfast_meta::{CollectionMeta, IndexMeta};
 use holdfast_storage::Manifest;
@@ -16,19 +16,16 @@ use crate::{CoordinatorService, merges::CALM_INTERVALS};
 pub(crate) const ROWS_MIN: u64 = 50_000;
 /// A shard rests if its recent writes are fewer than its rows divided by this.
 const RECENT_DIVISOR: u64 = 16;
+/// A collection is searched once it has had this many queries.
+const QUERIES_MIN: u64 = 300;
 
-/// The collections that are searched, as last read from the object store.
-#[derive(Default)]
-pub(crate) struct Searched {
-    collections: HashSet<CollectionId>,
-    /// The monotonic time of the last attempt to read them.
-    read_at: Option<Duration>,
-}
+/// The collections that are known to be searched.
+pub(crate) type Searched = HashSet<CollectionId>;
 
 impl CoordinatorService {
     /// Whether a shard is refined now.
     pub(crate) fn is_refined(&self, meta: &CollectionMeta, manifest: &Manifest) -> bool {
-        self.may_be_refined(meta, manifest) && self.searched.lock().collections.contains(&meta.id)
+        self.may_be_refined(meta, manifest) && self.searched.lock().contains(&meta.id)
     }
 
     /// Whether a shard is refined if its collection is searched.
@@ -42,29 +39,23 @@ impl CoordinatorService {
             && is_large_and_rests(manifest, recent)
     }
 
-    /// Finds out whether a collection is searched, unless that is known. One listing serves all
-    /// collections for a scheduling period.
+    /// Asks the query-nodes whether a collection is searched, unless that is known.
     pub(crate) async fn learn_whether_searched(&self, collection: CollectionId) {
-        let now = self.parts.clock.monotonic();
-        {
-            let mut searched = self.searched.lock();
-            let is_recent = |at| now.saturating_sub(at) < self.options.scheduling_interval / 2;
-            if searched.collections.contains(&collection) || searched.read_at.is_some_and(is_recent)
-            {
-                return;
-            }
-            searched.read_at = Some(now);
+        if self.searched.lock().contains(&collection) {
+            return;
         }
-        match self.parts.store.collections_with_recall_samples().await {
-            Ok(collections) => {
-                let is_searched = collections.contains(&collection);
-                self.searched.lock().collections = collections;
-                if is_searched {
-                    self.merge_work.announce(collection);
-                }
+        match self.parts.queries.searched_queries(collection).await {
+            Ok(QUERIES_MIN..) => {
+                let catalog = self.parts.catalog.snapshot();
+                let mut searched = self.searched.lock();
+                searched.retain(|id| catalog.collection(*id).is_some());
+                searched.insert(collection);
+                drop(searched);
+                self.merge_work.announce(collection);
             }
-            Err(error) => {
-                tracing::warn!(%error, "could not find out which collections are searched, so none gets denser graphs for now");
+            Ok(_) => {}
+            Err(failure) => {
+                tracing::debug!(%collection, %failure, "could not find out whether a collection is searched, so it gets no denser graphs for now");
             }
         }
     }

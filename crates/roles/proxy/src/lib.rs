@@ -84,7 +84,6 @@ pub use forward::Sites;
 pub use imports::ListWorkers;
 pub use model_change::is_backfill;
 pub use options::Options;
-pub use read::{pages::ListProxies, recall::SampleStore};
 pub use server::PublicServer;
 pub use service::{Components, Proxy};
 pub use session::SERVER_VERSION;

@@ -13,9 +13,11 @@
 //! | `plan`        | the parameters of a search                                         |
 //! | `window`      | limits and offsets                                                 |
 //! | `read_ahead`  | lets several pages of an iterator share one search                 |
-//! | `pages`       | makes the pages of an approximate search fit together              |
+//! | `pages`       | cuts all pages of a search from one order                          |
 //! | `effort`      | how much effort a search asks of an index                          |
-//! | `recall`      | measures the recall of searches, and sets their effort by it       |
+//! | `target`      | the recall target, and what the collection's effort makes of it    |
+//! | `recall`      | the recall of hits, by an exact search                             |
+//! | `live_recall` | measures the recall of a few queries in the background             |
 //! | `plan_cache`  | the plans and filters of recent searches                           |
 //! | `search`      | one search                                                         |
 //! | `nearest`     | the nearest rows for the queries of a search                       |
@@ -57,25 +59,27 @@ pub(crate) mod guarantee;
 pub(crate) mod highlight;
 pub(crate) mod hybrid;
 pub(crate) mod isolation;
+pub(crate) mod live_recall;
 pub(crate) mod memory;
 pub(crate) mod model;
 pub(crate) mod nearest;
 mod order_by;
 pub(crate) mod output;
-pub(crate) mod pages;
+mod pages;
 pub(crate) mod plan;
 pub(crate) mod plan_cache;
 mod prefetch;
 pub(crate) mod protect;
 pub(crate) mod query;
 pub(crate) mod read_ahead;
-pub(crate) mod recall;
+mod recall;
 pub(crate) mod rerank;
 pub(crate) mod results;
 mod sample;
 pub(crate) mod search;
 mod sorted;
 pub(crate) mod stored_keys;
+mod target;
 pub(crate) mod terms;
 pub(crate) mod times;
 mod vector_arrays;

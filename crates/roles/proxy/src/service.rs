@@ -31,11 +31,8 @@ use crate::{
     model_waits::ModelWaits,
     options::Options,
     read::{
-        pages::{ListProxies, ShownPages},
-        plan_cache::PlanCache,
-        protect::ProtectedTimestamps,
+        live_recall::LiveRecall, plan_cache::PlanCache, protect::ProtectedTimestamps,
         read_ahead::ReadAhead,
-        recall::{RecallMonitor, SampleStore},
     },
     server::PublicServer,
     slow::SlowLog,
@@ -105,12 +102,7 @@ pub struct Proxy {
     pub(crate) read_ahead: Arc<ReadAhead>,
     pub(crate) calls: Arc<Calls>,
     pub(crate) plans: Arc<PlanCache>,
-    pub(crate) recall: Arc<RecallMonitor>,
-    pub(crate) shown_pages: Arc<ShownPages>,
-    /// `None` if the samples of live recall are not kept.
-    pub(crate) sample_store: Option<Arc<dyn SampleStore>>,
-    /// `None` in a standalone server.
-    pub(crate) other_proxies: Option<ListProxies>,
+    pub(crate) live_recall: Arc<LiveRecall>,
     pub(crate) slow: Arc<SlowLog>,
     pub(crate) collection_metrics: Arc<CollectionMetrics>,
     /// When this process was started.
@@ -178,10 +170,7 @@ impl Proxy {
             read_ahead: Arc::default(),
             calls: Arc::default(),
             plans: Arc::default(),
-            recall: Arc::default(),
-            shown_pages: Arc::default(),
-            sample_store: None,
-            other_proxies: None,
+            live_recall: Arc::default(),
             slow: Arc::default(),
             next_client: Arc::new(AtomicI64::new(first)),
             writer: uuid::Uuid::new_v4().as_u64_pair().0,
@@ -220,20 +209,6 @@ impl Proxy {
     pub fn with_space(self, reserve: crate::ReserveSpace) -> Self {
         let space = Some(reserve);
         Self { space, ..self }
-    }
-
-    /// Sets where the samples of live recall are kept.
-    #[must_use]
-    pub fn with_sample_store(mut self, store: Arc<dyn SampleStore>) -> Self {
-        self.sample_store = Some(store);
-        self
-    }
-
-    /// Sets the proxies that may have answered earlier pages of a search.
-    #[must_use]
-    pub fn with_other_proxies(mut self, others: Option<ListProxies>) -> Self {
-        self.other_proxies = others;
-        self
     }
 
     /// Makes the next read of a collection see all that was written until now, through any process.

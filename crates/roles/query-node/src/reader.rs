@@ -1,6 +1,9 @@
 //! Answers searches, queries and the other reads.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::HashMap,
+    sync::{Arc, atomic::Ordering::Relaxed},
+};
 
 use arrow_array::RecordBatch;
 use async_trait::async_trait;
@@ -65,6 +68,10 @@ impl Reader for QueryNodeService {
                 .searches
                 .lock()
                 .add(self.0.components.clock.monotonic());
+            if search.spec.params.recall.is_some() && !search.spec.params.exact {
+                let queries = search.spec.queries.len() as u64;
+                shard.searched_queries.fetch_add(queries, Relaxed);
+            }
         }
         Ok(hits)
     }

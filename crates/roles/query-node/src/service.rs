@@ -1,6 +1,9 @@
 //! Starts a query-node, and answers the calls that load, release and describe collections.
 
-use std::{collections::HashSet, sync::Arc};
+use std::{
+    collections::HashSet,
+    sync::{Arc, atomic::Ordering::Relaxed},
+};
 
 use async_trait::async_trait;
 use holdfast_meta::{Catalog, CollectionMeta, IndexMeta};
@@ -269,6 +272,11 @@ impl QueryNode for QueryNodeService {
 
     async fn search_replica(&self, request: ReplicaSearch) -> Result<ReplicaHits, Failure> {
         self.search_alone(request).await
+    }
+
+    async fn searched_queries(&self, collection: CollectionId) -> Result<u64, Failure> {
+        let shard = self.0.first_shard(collection);
+        Ok(shard.map_or(0, |it| it.searched_queries.load(Relaxed)))
     }
 
     async fn segments(&self, collection: CollectionId) -> Result<Vec<LoadedSegment>, Failure> {

@@ -133,6 +133,8 @@ pub(crate) struct ServedShard {
     last_read: AtomicU64,
     /// The collection's recent searches. Only its first shard counts them.
     pub(crate) searches: Mutex<RecentCount>,
+    /// The queries of all searches of the collection with a recall target. Only its first shard counts them.
+    pub(crate) searched_queries: AtomicU64,
     /// Notified when the shard's manifest or its collection's definition changes.
     pub(crate) changed: Notify,
     /// When to look for assigned segments that are not open. Not needed while nothing changes.
@@ -177,6 +179,7 @@ impl ServedShard {
             warm_up: Mutex::default(),
             last_read: AtomicU64::new(0),
             searches: Mutex::default(),
+            searched_queries: AtomicU64::new(0),
             changed: Notify::new(),
             check_at: Mutex::new(Some(Duration::ZERO)),
             unsettled: unsettled.clone(),

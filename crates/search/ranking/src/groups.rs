@@ -1,4 +1,4 @@
-//! Searches that group their hits: the parameters, pages of groups, and the groups in an answer.
+//! Searches that group their hits: the parameters, the order of groups, and the groups in an answer.
 
 use std::collections::HashMap;
 
@@ -88,15 +88,11 @@ impl Grouping {
         })
     }
 
-    /// Applies an offset and a limit to the groups, and returns the hits of the remaining groups.
+    /// Puts ranked hits into their groups, with the best group first.
     ///
     /// Groups with the same score are ordered by their size, then by the key of their best hit.
-    pub fn page(
-        &self,
-        ranked: Vec<Ranked>,
-        order: Order,
-        (offset, limit): (usize, usize),
-    ) -> Vec<Ranked> {
+    #[must_use]
+    pub fn ordered(&self, ranked: Vec<Ranked>, order: Order) -> Vec<Ranked> {
         let mut places: HashMap<Option<GroupValue>, usize> = HashMap::new();
         let mut groups: Vec<Vec<Ranked>> = Vec::new();
         for ranked in ranked {
@@ -124,8 +120,7 @@ impl Grouping {
             let by_size = b.len().cmp(&a.len());
             by_score.then(by_size).then(a[0].hit.pk.cmp(&b[0].hit.pk))
         });
-        let shown = groups.into_iter().skip(offset).take(limit);
-        shown.flatten().collect()
+        groups.into_iter().flatten().collect()
     }
 
     /// The group of each hit, as one column per field.

@@ -25,9 +25,11 @@ pub const LARGE_TOP_K: &str = "large_topk";
 pub const MISSING_KEYS_DIFFER: &str = "filter.missing_keys_differ";
 /// Collection property: the default recall target of searches.
 pub const RECALL: &str = "search.recall";
-/// Collection property: whether searches may make less effort than the indexes are calibrated for,
-/// where that reaches their recall target. On by default.
-pub const LOWER_EFFORT: &str = "search.lower_effort";
+/// Collection property: how many times wider than calibrated searches with a recall target are. The server
+/// raises it if they miss their target.
+pub const EFFORT: &str = "search.effort";
+/// Maximum [`EFFORT`], at which searches scan all rows.
+pub const EFFORT_MAX: f32 = 64.0;
 /// Collection property: the time to live of all rows, in seconds.
 pub const TTL: &str = "collection.ttl.seconds";
 /// Collection property: the name of the `Timestamptz` field that says when each row expires.

@@ -55,6 +55,7 @@ enum ValueKind {
     Window,
     QueryMode,
     Recall,
+    Effort,
     EraseAfter,
 }
 
@@ -111,7 +112,7 @@ const COLLECTION: &[(&str, Support)] = &[
     (TTL_FIELD, Applied(ValueKind::Any)),
     (QUERY_MODE, Applied(ValueKind::QueryMode)),
     (RECALL, Applied(ValueKind::Recall)),
-    (LOWER_EFFORT, SWITCH),
+    (EFFORT, Applied(ValueKind::Effort)),
     ("collection.shardNum", Unsupported(RESHARDING)),
     ("collection.shardSplitMode", Unsupported(RESHARDING)),
     ("collection.external_source", Unsupported(EXTERNAL)),
@@ -289,6 +290,11 @@ Self::NamespaceMode => Err(Failure::invalid(format!(
                     "invalid {key} value: {value}, expected: a number above 0, and at most 1"
                 ))
             }),
+            Self::Effort => parse_effort(value).map(drop).ok_or_else(|| {
+                Failure::invalid(format!(
+                    "invalid {key} value: {value}, expected: a number from 1 to {EFFORT_MAX}"
+                ))
+            }),
             Self::EraseAfter => parse_erase_after(value).map(drop).ok_or_else(|| {
                 Failure::invalid(format!(
                     "invalid {key} value: {value}, expected: a duration from 1s to 100y, such as 12h or 30d"
@@ -384,6 +390,7 @@ mod tests {
         for (key, good, bad) in [
             (MMAP, "True", "yes"),
             (ERASE_AFTER, "30d", "0s"),
+            (EFFORT, "1.5", "0.5"),
             (DIVIDE_BY_VECTOR, "true", "yes"),
             (ISOLATION, "false", "on"),
             (Limit::Insert.of_collection(), "0.5", "5 MB"),

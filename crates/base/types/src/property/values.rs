@@ -2,7 +2,7 @@
 
 use std::{ops::Range, time::Duration};
 
-use super::{GENERATED_KEYS_END, KEY_FLOOR_MAX, TTL, WINDOW};
+use super::{EFFORT_MAX, GENERATED_KEYS_END, KEY_FLOOR_MAX, TTL, WINDOW};
 use crate::{
     Failure,
     name::{NameOf, check_name},
@@ -132,6 +132,13 @@ pub fn parse_high_keys(value: &str) -> Option<Range<i64>> {
     let start: i64 = start.parse().ok()?;
     let end: i64 = end.parse().ok()?;
     (KEY_FLOOR_MAX <= start && start < end && end <= GENERATED_KEYS_END).then_some(start..end)
+}
+
+/// A value of [`super::EFFORT`]: from 1 to [`EFFORT_MAX`].
+#[must_use]
+pub fn parse_effort(value: &str) -> Option<f32> {
+    let effort = value.trim().parse().ok();
+    effort.filter(|effort| (1.0..=EFFORT_MAX).contains(effort))
 }
 
 /// A value of [`super::RECALL`]: above 0, and at most 1.

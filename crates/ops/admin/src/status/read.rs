@@ -448,6 +448,7 @@ impl Cluster {
             let collection = named(count.id, &count.database, &count.name);
             let collection = of.entry(count.id).or_insert(collection);
             collection.rows = count.rows;
+            collection.search_effort = count.search_effort;
             collection.indexing.clone_from(&count.indexing);
             collection.rows_are_estimated = count.rows.is_some() && !count.is_exact;
         }

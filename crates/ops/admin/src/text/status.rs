@@ -219,6 +219,12 @@ fn print_collections(collections: &[CollectionStatus], text: &mut String) {
         if let Some(indexing) = &collection.indexing {
             *text += &format!("indexing {}: {}\n", name_of(collection), indexing.summary);
         }
+        if let Some(effort) = collection.search_effort.filter(|effort| *effort > 1.0) {
+            *text += &format!(
+                "search effort of {}: {effort} times the calibrated one (property search.effort)\n",
+                name_of(collection)
+            );
+        }
     }
 }
 

@@ -132,6 +132,7 @@ function replicaTable(status, place) {
       ["Collection", (it) => [link(it.database, it.name), it.indexing && h("div", {}, muted(it.indexing.summary))]],
       ["Flushed rows are served by", (it) => it.nodes.map(served)],
       ["Replicas", (it) => it.replicas, "number"],
+      ["Search effort", (it) => it.search_effort ?? muted("unknown"), "number wide"],
       ["Rows", (it) => (it.rows === null ? muted("unknown") : rowCount(it.rows, it.rows_are_estimated)), "number"],
     ],
     place,

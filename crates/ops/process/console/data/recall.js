@@ -183,7 +183,7 @@ function liveTable(classes) {
     return h(
       "p",
       { class: "padded muted" },
-      "The server checks a few searches in the background, once a field has had a few hundred.",
+      "The server checks a few searches in the background, once a field has had a few dozen.",
     );
   return table(classes, [
     ["Recall", (it) => recallBar(it.recall, it.recall_error), "score"],
@@ -194,8 +194,16 @@ function liveTable(classes) {
   ]);
 }
 
+/** @param {Description} about */
+function effortNotice(about) {
+  const effort = Number(about.properties?.find((it) => it.key === "search.effort")?.value);
+  const text = `Searches make ${effort} times the calibrated effort. The server raises the property search.effort when they miss their target.`;
+  return effort > 1 && notice(text);
+}
+
 /** @type {import("./collection.js").Tab} */
 export const recallTab = (target, about) => [
+  effortNotice(about),
   measureCard(target, about),
   card(
     "Recall of recent searches",

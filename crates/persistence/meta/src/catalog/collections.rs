@@ -19,7 +19,7 @@ use crate::{
     Txn, Versioned, check_name,
     codec::{NameEntry, Replaced},
     keys,
-    property::COLLECTIONS_MAX,
+    property::{COLLECTIONS_MAX, EFFORT},
 };
 
 /// A collection that was found by name, with the versions of both keys.
@@ -548,10 +548,13 @@ fn is_same(existing: &CollectionMeta, new: &NewCollection) -> bool {
         // Partitions may have been created or dropped since.
         partitions: _,
     } = new;
+    // The server may have raised the effort since.
+    let is_compared = |(key, _): &(&String, &String)| *key != EFFORT;
+    let existing_properties = existing.properties.iter().filter(is_compared);
     existing.name == *name
         && existing.schema == *schema
         && existing.shards.len() == shards.len()
         && existing.consistency == *consistency
-        && existing.properties == *properties
+        && existing_properties.eq(properties.iter().filter(is_compared))
         && existing.num_partitions == *num_partitions
 }

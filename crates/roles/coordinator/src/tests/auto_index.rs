@@ -150,9 +150,9 @@ async fn a_large_graph_gets_denser_once_its_collection_is_searched_and_its_shard
     w.service.load(&whole()).await.unwrap();
     let dense = IndexKind::AUTO_DENSE;
     let one = [(50_000, COMPACT)];
-    assert_eq!(w.later_builds(&one).await, [], "it is not searched");
-    let store = &w.service.parts.store;
-    store.put_recall_samples(w.c().id, 1, b"").await.unwrap();
+    *w.queries.searched_queries.lock() = 299;
+    assert_eq!(w.later_builds(&one).await, [], "it is hardly searched");
+    *w.queries.searched_queries.lock() = 300;
     w.clock.advance(DELAY);
     assert_eq!(w.later_builds(&one).await, [(0, dense.clone())]);
 

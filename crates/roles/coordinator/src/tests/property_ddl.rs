@@ -1,7 +1,7 @@
 //! Properties that have an effect, and those that are refused because they would have none.
 
-use holdfast_meta::property::{DYNAMIC, ISOLATION};
-use holdfast_node_api::coordinator::CreateCollection;
+use holdfast_meta::property::{DYNAMIC, EFFORT, ISOLATION};
+use holdfast_node_api::coordinator::{CreateCollection, RaiseEffortRequest};
 use holdfast_types::{Code, CollectionSchema, schema::DYNAMIC_FIELD};
 
 use super::{
@@ -174,4 +174,28 @@ async fn properties_set_the_replicas_if_a_load_does_not() {
     let many = w.service.alter_collection(&c, &set(key, "99")).await;
     assert_eq!(many.unwrap_err().code, Code::ResourceGroupLacksNodes);
     assert_eq!(w.c().properties[key], "1");
+}
+
+#[tokio::test]
+async fn an_effort_is_raised_only_from_the_one_that_was_measured() {
+    let w = World::new().await;
+    let created = w.service.create_collection(new("c", schema()));
+    created.await.unwrap();
+    // Two proxies propose the same step, a third is behind, and none can lower the effort.
+    for (from, to, expected) in [
+        (1.0, 2.0, "2"),
+        (1.0, 2.0, "2"),
+        (2.0, 4.0, "4"),
+        (1.0, 2.0, "4"),
+        (4.0, 1.0, "4"),
+    ] {
+        let collection = w.c().id.0;
+        let request = RaiseEffortRequest {
+            collection,
+            from,
+            to,
+        };
+        w.service.raise_effort(&request).await.unwrap();
+        assert_eq!(w.c().properties[EFFORT], expected);
+    }
 }

@@ -92,6 +92,7 @@ pub(super) struct FakeQueryNode {
     pub(super) progress: Mutex<Result<LoadProgress, Failure>>,
     pub(super) nodes: Mutex<Vec<Arc<str>>>,
     pub(super) segments: Mutex<Vec<LoadedSegment>>,
+    pub(super) searched_queries: Mutex<u64>,
 }
 
 impl FakeQueryNode {
@@ -105,6 +106,7 @@ impl FakeQueryNode {
             progress,
             nodes: Mutex::default(),
             segments: Mutex::default(),
+            searched_queries: Mutex::default(),
         }
     }
 }
@@ -127,6 +129,10 @@ impl fake::QueryNode for FakeQueryNode {
 
     async fn progress(&self, _: CollectionId) -> Result<LoadProgress, Failure> {
         self.progress.lock().clone()
+    }
+
+    async fn searched_queries(&self, _: CollectionId) -> Result<u64, Failure> {
+        Ok(*self.searched_queries.lock())
     }
 
     async fn segments(&self, _: CollectionId) -> Result<Vec<LoadedSegment>, Failure> {

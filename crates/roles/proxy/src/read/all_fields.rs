@@ -33,8 +33,8 @@ use crate::{
 const ANNS_FIELD: &str = "anns_field";
 /// The `anns_field` that means all fields, even if the collection has a default one.
 const ALL: &str = "*";
-/// Minimum number of hits of each field that are ranked, so that a small limit does not change the best hit.
-const RANKED_HITS_MIN: usize = 100;
+/// The number of hits of each field that are ranked for the first this many places, whatever the limit is.
+const FIRST_POOL: usize = 100;
 /// Minimum number of a group's hits in each field that are ranked. The best row of a group is often second or
 /// third in both fields.
 const RANKED_GROUP_HITS_MIN: usize = 5;
@@ -114,8 +114,7 @@ pub(super) fn parse(
 
     let shared = params.iter();
     request.search_params = kv::to_wire(shared.filter(|(key, _)| !OF_RANKED_HITS.contains(key)));
-    let ranked_hits = RANKED_HITS_MIN.max(limit + offset);
-    let topk = kv::pair("topk", ranked_hits.to_string());
+    let topk = kv::pair("topk", FIRST_POOL.to_string());
     request.search_params.push(topk);
     let rerank = match take_ranker(&mut request)? {
         Some(ranker) => hybrid::reranker(&ranker, meta, fields.len(), memory)?,
@@ -139,6 +138,7 @@ pub(super) fn parse(
     Ok(Hybrid {
         highlighter: highlighter.transpose()?,
         ranks_across_groups: grouping.is_some(),
+        first_pool: Some(FIRST_POOL),
         grouping,
         digits: plan::round_decimal(&params)?,
         searches,

@@ -1,38 +1,18 @@
 //! The explanation of a search, as an output field: every client can show that.
 
-use std::sync::Arc;
-
 use holdfast_proto::milvus::schema::{self, field_data::Field, scalar_field::Data};
 use holdfast_segment::{Explanation, Method, SearchWork};
 use holdfast_types::DataType;
-use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 /// The name of the output field with the explanation. No field of a collection can have it.
 const FIELD: &str = "$explain";
 
-/// The highest effort that the proxy chose for a search, as a multiple of the calibrated one. Clones
-/// share it.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct ExplainedEffort(Arc<Mutex<Option<f32>>>);
-
-impl ExplainedEffort {
-    pub(super) fn add(&self, effort: f32) {
-        let mut highest = self.0.lock();
-        *highest = Some(highest.map_or(effort, |it| it.max(effort)));
-    }
-
-    /// The effort with four decimal places. `None` if the proxy chose none.
-    pub(super) fn rounded(&self) -> Option<f64> {
-        self.0.lock().map(|it| (f64::from(it) * 1e4).round() / 1e4)
-    }
-}
-
 /// Builds the JSON column for `hits` hits. The first hit has the work of all segments, and the
 /// others are null.
 pub(super) fn column(
     explanation: &Explanation,
-    effort: Option<f64>,
+    effort: Option<f32>,
     hits: usize,
 ) -> schema::FieldData {
     let segments: Value = explanation
@@ -53,7 +33,7 @@ pub(super) fn column(
     }
 }
 
-fn to_json(work: &SearchWork, explanation: &Explanation, effort: Option<f64>) -> Value {
+fn to_json(work: &SearchWork, explanation: &Explanation, effort: Option<f32>) -> Value {
     let steps = explanation.filter_steps(work).into_iter();
     let steps =
         steps.map(|step| json!({"condition": step.condition, "method": step.method.name()}));
@@ -65,7 +45,7 @@ fn to_json(work: &SearchWork, explanation: &Explanation, effort: Option<f64>) ->
         "filter": Value::from_iter(steps),
         "rows": work.rows,
         "rows_passed": work.passed,
-        "effort": effort,
+        "effort": effort.map(|it| (f64::from(it) * 1e4).round() / 1e4),
         "distances": (work.method != Method::InvertedLists).then_some(work.distances),
         "microseconds": u64::try_from(work.time.as_micros()).unwrap_or(u64::MAX),
     })

@@ -2,9 +2,8 @@
 
 use std::ops::Bound;
 
-use holdfast_node_api::read::HitLists;
 use holdfast_proto::kv::Params;
-pub(super) use holdfast_ranking::groups::{Grouping, check_cast, each};
+pub(super) use holdfast_ranking::groups::{Grouping, check_cast};
 use holdfast_ranking::{
     groups::FIELD,
     rank::{Order, Ranked},
@@ -15,7 +14,6 @@ use holdfast_types::{CollectionSchema, DataType, Failure};
 use crate::{
     Proxy,
     read::{
-        hybrid,
         plan::{SearchPlan, unsupported},
         search::Search,
     },
@@ -58,23 +56,20 @@ pub(crate) fn apply(grouping: &Grouping, plan: &mut SearchPlan) -> Result<(), Fa
     Err(Failure::invalid(format!("{FIELD}: {problem}")))
 }
 
-/// For each query, returns the hits and scores of the groups within `window`, which is an offset
-/// and a limit. The lists in `ranked` are sorted by `order`, best first.
-pub(crate) async fn pages(
+/// Puts the hits of each query into their groups, with the best group first. The lists in `ranked` are
+/// sorted by `order`, best first.
+pub(crate) async fn ordered(
     grouping: &Grouping,
     proxy: &Proxy,
     ranked: Vec<Vec<Ranked>>,
     order: Order,
-    window: (usize, usize),
-) -> Result<(HitLists, Vec<f32>), Failure> {
+) -> Result<Vec<Vec<Ranked>>, Failure> {
     let grouping = grouping.clone();
-    let pages = move || {
-        let pages = ranked
-            .into_iter()
-            .map(|hits| grouping.page(hits, order, window));
-        hybrid::page(pages.collect(), 0, usize::MAX)
+    let ordered = move || {
+        let queries = ranked.into_iter();
+        queries.map(|hits| grouping.ordered(hits, order)).collect()
     };
-    Ok(proxy.pool.run(pages).await?)
+    Ok(proxy.pool.run(ordered).await?)
 }
 
 /// Rejects a search that combines grouping with boosts, because boosts rank hits individually.

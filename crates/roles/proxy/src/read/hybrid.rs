@@ -10,7 +10,7 @@ use holdfast_proto::{
 };
 use holdfast_ranking::{
     order_by::ORDER_BY,
-    rank::{Ranked, Ranker},
+    rank::{Order, Ranked, Ranker},
 };
 use holdfast_segment::Hit;
 use holdfast_types::{Failure, Metric, Namespace, Zone, limits::MAX_HYBRID_REQUESTS};
@@ -24,6 +24,7 @@ use crate::{
         memory::ReadMemory,
         nearest::{HIT_BYTES, REMEDY},
         output::Output,
+        pages::{self, Series},
         plan::{self, unsupported},
         recall,
         rerank::{Functions, Rerank, ranker_params},
@@ -123,6 +124,7 @@ pub(crate) async fn hybrid_search(
         output,
         highlighter: None,
         ranks_across_groups: false,
+        first_pool: None,
     };
     let results = hybrid.answer(proxy, &meta, scope, requested).await?;
     Ok(results.into_reply(request.collection_name, 0))
@@ -155,6 +157,9 @@ pub(super) struct Hybrid {
     /// Whether a hit's rank in its search goes by its score alone. Otherwise it follows the best hit of its
     /// group, as in Milvus.
     pub(super) ranks_across_groups: bool,
+    /// The first of the growing numbers of hits that each search contributes. `None` if the client has given
+    /// each search its limit.
+    pub(super) first_pool: Option<usize>,
     pub(super) offset: usize,
     pub(super) limit: usize,
     /// Decimal places that scores are rounded to.
@@ -185,48 +190,16 @@ impl Hybrid {
 
     async fn run(&self, proxy: &Proxy, view: &View) -> Result<Results, Failure> {
         let mut recalls = Vec::new();
-        let mut found = Vec::with_capacity(self.searches.len());
         let mut memory = ReadMemory::new(&proxy.budget);
-        for search in &self.searches {
-            let mut lists = search::hits(proxy, view, search).await?;
-            if search.plan.shows_recall {
-                let own = Box::pin(recall::calculate(proxy, view, search, &lists)).await?;
-                recalls.resize(own.len(), 1.0);
-                for (lowest, recall) in recalls.iter_mut().zip(own) {
-                    *lowest = recall.min(*lowest);
-                }
+        let ranked = match self.first_pool {
+            None => {
+                self.rank(proxy, view, &self.searches, &mut recalls, &mut memory)
+                    .await?
             }
-            let hits: usize = lists.iter().map(Vec::len).sum();
-            // Each hit is in memory twice: in its search's list, and in the ranked list.
-            memory.reserve(2 * HIT_BYTES * hits as u64, REMEDY)?;
-            for list in &mut lists {
-                let skipped = groups::each(list)
-                    .take(search.plan.offset)
-                    .flatten()
-                    .count();
-                list.drain(..skipped);
-            }
-            if let Some(collapse) = search.plan.collapse {
-                let rows = move || lists.into_iter().map(|list| collapse.rows(list)).collect();
-                lists = proxy.pool.run(rows).await?;
-            }
-            if self.ranks_across_groups {
-                let sorted = move || lists.into_iter().map(nearest_first).collect();
-                lists = proxy.pool.run(sorted).await?;
-            }
-            found.push(lists);
-        }
-        let queries = by_query(found, &self.searches);
-        let ranked = self.rerank.rank(proxy, view, queries).await?;
-        let (found, scores) = match &self.grouping {
-            None => page(ranked, self.offset, self.limit),
-            Some(grouping) => {
-                let metrics: Vec<Metric> = self.searches.iter().map(|s| s.plan.metric).collect();
-                let order = self.rerank.order(&metrics);
-                let window = (self.offset, self.limit);
-                groups::pages(grouping, proxy, ranked, order, window).await?
-            }
+            Some(first) => Box::pin(self.rank_pools(proxy, view, first, &mut recalls)).await?,
         };
+        let page = |list| pages::cut(list, self.offset, self.limit);
+        let (found, scores) = hits_and_scores(ranked.into_iter().map(page).collect());
         let scores = scores
             .into_iter()
             .map(|s| plan::round(s, self.digits))
@@ -237,6 +210,100 @@ impl Hybrid {
         }
         search::highlight(proxy, view, self.highlighter.as_ref(), &found, &mut results).await?;
         Ok(results.with_recalls(recalls))
+    }
+
+    /// Ranks growing pools of hits until the page is reached. Each pool adds rows to the order that the
+    /// smaller ones have begun, so the order depends neither on the offset nor on the limit.
+    async fn rank_pools(
+        &self,
+        proxy: &Proxy,
+        view: &View,
+        mut size: usize,
+        recalls: &mut Vec<f32>,
+    ) -> Result<Vec<Vec<Ranked>>, Failure> {
+        let mut searches = self.searches.clone();
+        let queries = searches.first().map_or(0, Search::queries);
+        let mut series = Series::new(proxy, view, queries, self.offset + self.limit);
+        loop {
+            for search in &mut searches {
+                search.plan.limit = size;
+            }
+            let mut memory = ReadMemory::new(&proxy.budget);
+            let mut ranked = self
+                .rank(proxy, view, &searches, recalls, &mut memory)
+                .await?;
+            for (list, earlier) in ranked.iter_mut().zip(series.orders()) {
+                cap_scores(list, earlier, self.order());
+            }
+            match series.extend(ranked, size).await? {
+                Some(next) => size = next,
+                None => return Ok(series.into_orders()),
+            }
+        }
+    }
+
+    fn order(&self) -> Order {
+        let metrics = Vec::from_iter(self.searches.iter().map(|it| it.plan.metric));
+        self.rerank.order(&metrics)
+    }
+
+    /// Runs `searches`, and ranks their hits together. Lowers the `recalls` of the queries to those of the
+    /// searches that ask for theirs.
+    async fn rank(
+        &self,
+        proxy: &Proxy,
+        view: &View,
+        searches: &[Search],
+        recalls: &mut Vec<f32>,
+        memory: &mut ReadMemory,
+    ) -> Result<Vec<Vec<Ranked>>, Failure> {
+        let mut found = Vec::with_capacity(searches.len());
+        for search in searches {
+            let mut lists = pages::hits(proxy, view, search).await?;
+            if search.plan.shows_recall {
+                let own = Box::pin(recall::calculate(proxy, view, search, &lists)).await?;
+                recalls.resize(own.len(), 1.0);
+                for (lowest, recall) in recalls.iter_mut().zip(own) {
+                    *lowest = recall.min(*lowest);
+                }
+            }
+            let hits: usize = lists.iter().map(Vec::len).sum();
+            // Each hit is in memory twice: in its search's list, and in the ranked list.
+            memory.reserve(2 * HIT_BYTES * hits as u64, REMEDY)?;
+            let page = |list| pages::cut(list, search.plan.offset, usize::MAX);
+            lists = lists.into_iter().map(page).collect();
+            if let Some(collapse) = search.plan.collapse {
+                let rows = move || lists.into_iter().map(|list| collapse.rows(list)).collect();
+                lists = proxy.pool.run(rows).await?;
+            }
+            if self.ranks_across_groups {
+                let sorted = move || lists.into_iter().map(nearest_first).collect();
+                lists = proxy.pool.run(sorted).await?;
+            }
+            found.push(lists);
+        }
+        let ranked = self
+            .rerank
+            .rank(proxy, view, by_query(found, searches))
+            .await?;
+        match &self.grouping {
+            None => Ok(ranked),
+            Some(grouping) => groups::ordered(grouping, proxy, ranked, self.order()).await,
+        }
+    }
+}
+
+/// Keeps the scores of a larger pool from being better than that of the last place of the `earlier` ones.
+/// A row that several searches find just beyond the smaller pool would otherwise follow worse rows.
+fn cap_scores(list: &mut [Ranked], earlier: &[Ranked], order: Order) {
+    let Some([last, ..]) = pages::places(earlier).next_back() else {
+        return;
+    };
+    for ranked in list {
+        ranked.score = match order {
+            Order::Descending => ranked.score.min(last.score),
+            Order::Ascending => ranked.score.max(last.score),
+        };
     }
 }
 
@@ -343,16 +410,9 @@ fn by_query(found: Vec<HitLists>, searches: &[Search]) -> Vec<Vec<(Metric, Vec<H
     lists
 }
 
-/// The ranked hits that the client asked for, one list per query vector, and their scores.
-pub(crate) fn page(ranked: Vec<Vec<Ranked>>, offset: usize, limit: usize) -> (HitLists, Vec<f32>) {
-    let mut scores = Vec::new();
-    let lists = ranked.into_iter().map(|ranked| {
-        let shown = ranked.into_iter().skip(offset).take(limit);
-        let hits = shown.map(|Ranked { score, hit }| {
-            scores.push(score);
-            hit
-        });
-        hits.collect()
-    });
-    (lists.collect(), scores)
+/// The ranked hits, one list per query vector, and all their scores.
+pub(super) fn hits_and_scores(ranked: Vec<Vec<Ranked>>) -> (HitLists, Vec<f32>) {
+    let scores = ranked.iter().flatten().map(|it| it.score).collect();
+    let hits = |list: Vec<Ranked>| list.into_iter().map(|it| it.hit).collect();
+    (ranked.into_iter().map(hits).collect(), scores)
 }

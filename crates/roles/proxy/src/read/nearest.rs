@@ -15,11 +15,10 @@ use holdfast_types::{Coded, Failure, FieldSchema, Metric, Pk, PkList, Value, col
 use crate::{
     Proxy,
     read::{
-        explain::ExplainedEffort,
+        live_recall,
         memory::ReadMemory,
-        pages::PageSearch,
-        recall::{self, Class},
         search::{Input, Search},
+        target::Target,
         terms,
         view::View,
     },
@@ -49,10 +48,8 @@ pub(crate) struct Compared {
     /// For a search by keys, the list that the hits of each query belong to, and the number of lists.
     places: Option<(Vec<usize>, usize)>,
     ignore_growing: bool,
-    /// Whether the search is included in its collection's recall monitoring.
-    is_watched: bool,
-    page: PageSearch,
-    explained_effort: Option<ExplainedEffort>,
+    /// The target of a search whose recall may be measured in the background.
+    measured: Option<Target>,
     /// The memory of the vectors looked up by key, or of the terms of texts.
     _memory: ReadMemory,
 }
@@ -100,11 +97,9 @@ impl Compared {
             spec,
             places,
             ignore_growing: plan.ignore_growing,
-            is_watched: !plan.is_iterator
-                && !plan.ignore_growing
-                && search.page != PageSearch::Further,
-            page: search.page,
-            explained_effort: plan.explained_effort.clone(),
+            measured: plan
+                .target
+                .filter(|_| !plan.is_iterator && !plan.ignore_growing),
             _memory: memory,
         })
     }
@@ -130,21 +125,13 @@ impl Compared {
             let lists = self.places.as_ref().map_or(0, |(_, n)| *n);
             return Ok(vec![Vec::new(); lists]);
         }
-        let found = match Class::of(view, &spec).filter(|_| self.is_watched) {
-            None => nearest(proxy, view, Arc::new(spec), self.ignore_growing).await?,
-            Some(class) => {
-                if self.page == PageSearch::RepeatedFirst {
-                    Box::pin(recall::load_samples(proxy, view, class)).await;
-                }
-                let watched = recall::search(proxy, view, class, &spec).await?;
-                if let Some((explained, effort)) =
-                    self.explained_effort.as_ref().zip(watched.effort)
-                {
-                    explained.add(effort);
-                }
-                watched.found
-            }
-        };
+        let spec = Arc::new(spec);
+        let started = proxy.clock.monotonic();
+        let found = nearest(proxy, view, Arc::clone(&spec), self.ignore_growing).await?;
+        if let Some(target) = self.measured {
+            let took = proxy.clock.monotonic().saturating_sub(started);
+            live_recall::observe(proxy, view, (&spec, target), &found, took);
+        }
         let Some((places, n)) = &self.places else {
             return Ok(found);
         };
@@ -159,7 +146,7 @@ impl Compared {
 /// Searches a view. Groups of several hits take two searches per query. The groups that are best
 /// overall need not be among the best of each part of the rows, so the second search looks for
 /// their members everywhere.
-pub(super) async fn nearest(
+async fn nearest(
     proxy: &Proxy,
     view: &View,
     spec: Arc<SearchSpec>,

@@ -1,34 +1,20 @@
-//! Makes the pages of an approximate search fit together.
+//! Cuts all pages of a search from one order of the rows.
 //!
-//! A search for more hits goes further, and may find a row that an earlier page has missed. That would
-//! shift all later rows, so that one appears twice and the new one never. So proxies remember the rows
-//! of each page, and a later page takes the best rows that no earlier page has shown.
-//!
-//! A client may skip pages, or ask for several at once. A page therefore also leaves room for the
-//! earlier ones that nobody remembers. For that, all pages must agree on the order of the rows: they
-//! make the same series of growing searches, with the calibrated effort, and use nothing that only some
-//! replicas have derived.
-//!
-//! | module     | what it knows                                       |
-//! |------------|-----------------------------------------------------|
-//! | `identity` | the hash that all pages of one query have in common |
-//! | `shown`    | the rows of recent pages, at this proxy and others  |
+//! A search for more hits goes further, and may find a row that a search for fewer has missed. If a page
+//! were the end of a search for `offset + limit` hits, that row would shift the others, so that one
+//! appeared twice and the new one never. So every page makes the same series of growing searches, as far as
+//! it needs them. Each search extends the order by its best rows that are not in it yet.
 
-mod identity;
-mod shown;
-
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 
 use holdfast_node_api::read::HitLists;
-use holdfast_segment::Hit;
-use holdfast_types::Failure;
+use holdfast_ranking::rank::Ranked;
+use holdfast_segment::{GroupValue, Hit};
+use holdfast_types::{Failure, Pk};
 
-pub(super) use self::identity::hash_of_filter;
-pub use self::shown::ListProxies;
-use self::shown::Page;
-pub(crate) use self::shown::ShownPages;
 use super::{
-    recall::{self, hash_of_hit},
+    memory::ReadMemory,
+    nearest::{HIT_BYTES, REMEDY},
     search::{self, Search},
     view::View,
 };
@@ -37,178 +23,226 @@ use crate::Proxy;
 /// A search for fewer hits than this is followed by one for four times as many. Beyond it, the size
 /// doubles.
 const FEW_HITS: usize = 256;
-/// An answer with more hits is not remembered, because it would displace the pages of many clients.
-const REMEMBERED_HITS_MAX: usize = 65_536;
 
-/// What a search is for.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum PageSearch {
-    /// It finds the hits that its client has asked for.
-    Asked,
-    /// It finds the rows of a first page that no proxy remembers, for a later page.
-    RepeatedFirst,
-    /// It finds the rows of later pages.
-    Further,
+/// The size of the search that follows one for `size` hits.
+pub(super) fn next_size(size: usize) -> usize {
+    size.saturating_mul(if size < FEW_HITS { 4 } else { 2 })
 }
 
-/// The number of the page that a search asks for, from 0. `None` if the search is no page of the best
-/// hits by distance, or if its effort does not depend on its number of hits.
-pub(super) fn number(search: &Search) -> Option<u32> {
-    let plan = &search.plan;
-    let is_by_distance =
-        plan.group_by.is_none() && search.boosts.is_none() && search.rescoring.is_none();
-    let has_target = plan.params.recall.is_some() && !plan.params.exact && plan.params.ef.is_none();
-    let is_page = plan.offset.is_multiple_of(plan.limit) && !plan.is_iterator;
-    let number = plan.offset.checked_div(plan.limit)?;
-    u32::try_from(number)
-        .ok()
-        .filter(|_| is_by_distance && has_target && is_page)
-}
-
-/// Remembers the hits of a page for the pages that follow it.
-pub(super) fn remember(proxy: &Proxy, view: &View, search: &Search, number: u32, found: &HitLists) {
-    let limit = search.plan.limit;
-    if found.len().saturating_mul(limit) > REMEMBERED_HITS_MAX {
-        return;
+/// The hits of a search up to the end of its page, including those before the offset.
+pub(super) async fn hits(proxy: &Proxy, view: &View, search: &Search) -> Result<HitLists, Failure> {
+    if search.plan.offset == 0 || is_exact(search) {
+        return search::hits(proxy, view, search).await;
     }
-    let lists = identity::hashes(view, search).into_iter().zip(found);
-    // A client stops at a page that is not full.
-    let full = lists.filter(|(_, hits)| hits.len() == limit);
-    let pages = full.map(|(query, hits)| Page::of(query, number, view.ts, hits));
-    proxy.shown_pages.add(pages.collect());
+    Box::pin(by_series(proxy, view, search)).await
 }
 
-/// The hits of a page after the first. If the search asks for it, also the recall of all pages up to
-/// this one.
-pub(super) async fn later(
-    proxy: &Proxy,
-    view: &View,
-    search: &Search,
-    number: u32,
-) -> Result<(HitLists, Vec<f32>), Failure> {
-    let limit = search.plan.limit;
-    let queries = identity::hashes(view, search);
-    let mut earlier = shown::before(proxy, &queries, number).await;
+/// Whether the hits of a search are certain to begin with those of the same search for fewer. Groups
+/// and functions see only some of the rows, even if all are compared.
+fn is_exact(search: &Search) -> bool {
+    search.plan.params.exact
+        && search.plan.group_by.is_none()
+        && search.boosts.is_none()
+        && search.rescoring.is_none()
+}
+
+async fn by_series(proxy: &Proxy, view: &View, search: &Search) -> Result<HitLists, Failure> {
+    let plan = &search.plan;
+    let mut series = Series::new(proxy, view, search.queries(), plan.offset + plan.limit);
     let mut step = search.clone();
     step.plan.offset = 0;
-    if !earlier.values().all(|pages| has_first(pages)) {
-        step.page = PageSearch::RepeatedFirst;
-        let mut found = search::hits(proxy, view, &step).await?;
-        for (&query, hits) in queries.iter().zip(&mut found) {
-            let pages = earlier.entry(query).or_default();
-            if has_first(pages) {
-                // No client has seen these hits.
-                hits.clear();
-            } else {
-                pages.push(Page::of(query, 0, view.ts, hits));
-            }
-        }
-        remember(proxy, view, search, 0, &found);
-    }
-    // A search may have the same query many times, so its selections share what it has shown.
-    let shown: BTreeMap<u64, Shown> = earlier
-        .into_iter()
-        .map(|(query, pages)| (query, Shown::on(&pages)))
-        .collect();
-    let mut selections: Vec<_> = queries
-        .iter()
-        .map(|query| Selection::after(&shown[query], number, limit))
-        .collect();
-
-    step.page = PageSearch::Further;
-    step.plan.params.is_repeatable = true;
-    let hits_max = usize::try_from(view.meta.top_k_max()).unwrap_or(usize::MAX);
-    let mut is_complete = false;
-    while !is_complete && step.plan.limit < hits_max {
-        let growth = if step.plan.limit < FEW_HITS { 4 } else { 2 };
-        step.plan.limit = (growth * step.plan.limit).min(hits_max);
+    loop {
         let found = search::hits(proxy, view, &step).await?;
-        is_complete = true;
-        for (selection, hits) in selections.iter_mut().zip(found) {
-            let has_no_more = hits.len() < step.plan.limit;
-            selection.offer(hits);
-            is_complete &= has_no_more || selection.is_full();
+        match series.extend(found, step.plan.limit).await? {
+            Some(size) => step.plan.limit = size,
+            None => return Ok(series.into_orders()),
         }
     }
+}
 
-    let mut recalls = Vec::new();
-    if search.plan.shows_recall {
-        let all_pages: HitLists = selections
-            .iter()
-            .map(|it| [&it.earlier[..], &it.page].concat())
-            .collect();
-        recalls = recall::calculate(proxy, view, search, &all_pages).await?;
+/// A hit, with or without a score from a ranker.
+pub(super) trait Listed: Send + 'static {
+    fn hit(&self) -> &Hit;
+}
+
+impl Listed for Hit {
+    fn hit(&self) -> &Hit {
+        self
     }
-    let pages = selections.into_iter().map(|it| it.page);
-    Ok((pages.collect(), recalls))
 }
 
-fn has_first(pages: &[Page]) -> bool {
-    pages.iter().any(|page| page.number == 0)
+impl Listed for Ranked {
+    fn hit(&self) -> &Hit {
+        &self.hit
+    }
 }
 
-/// What the earlier pages of one query have shown.
-struct Shown {
-    /// The number of earlier pages that are remembered.
-    pages: usize,
-    /// The hashes of their hits.
-    hits: HashSet<u32>,
+/// Splits a list into the places that limits and offsets count: groups, or else single hits.
+pub(super) fn places<T: Listed>(list: &[T]) -> impl DoubleEndedIterator<Item = &[T]> {
+    list.chunk_by(|a, b| a.hit().group.is_some() && a.hit().group == b.hit().group)
 }
 
-impl Shown {
-    fn on(pages: &[Page]) -> Self {
-        let numbers: HashSet<u32> = pages.iter().map(|page| page.number).collect();
+/// The hits in `limit` places after the first `offset`.
+pub(super) fn cut<T: Listed>(mut list: Vec<T>, offset: usize, limit: usize) -> Vec<T> {
+    let mut sizes = places(&list).map(<[T]>::len);
+    let skipped: usize = sizes.by_ref().take(offset).sum();
+    let kept: usize = sizes.take(limit).sum();
+    list.truncate(skipped + kept);
+    list.drain(..skipped);
+    list
+}
+
+/// The orders that a series of searches has found so far, one for each query.
+pub(super) struct Series<'p, T> {
+    proxy: &'p Proxy,
+    orders: Vec<Order<T>>,
+    /// The number of places that are needed.
+    end: usize,
+    size_max: usize,
+    memory: ReadMemory,
+}
+
+impl<'p, T: Listed> Series<'p, T> {
+    /// Begins a series that fills the first `end` places.
+    pub(super) fn new(proxy: &'p Proxy, view: &View, queries: usize, end: usize) -> Self {
+        let empty = || Order {
+            hits: Vec::new(),
+            has_ended: false,
+        };
         Self {
-            pages: numbers.len(),
-            hits: pages.iter().flat_map(|page| &page.hits).copied().collect(),
-        }
-    }
-}
-
-/// Chooses the hits of one later page of one query.
-struct Selection<'a> {
-    shown: &'a Shown,
-    limit: usize,
-    /// The number of further hits that belong to earlier pages which nobody remembers.
-    to_skip: usize,
-    /// The hits of earlier pages that have been offered.
-    earlier: Vec<Hit>,
-    page: Vec<Hit>,
-}
-
-impl<'a> Selection<'a> {
-    /// Begins the page `number`, which has `limit` hits.
-    fn after(shown: &'a Shown, number: u32, limit: usize) -> Self {
-        Self {
-            shown,
-            limit,
-            to_skip: (number as usize - shown.pages) * limit,
-            earlier: Vec::new(),
-            page: Vec::new(),
+            proxy,
+            orders: std::iter::repeat_with(empty).take(queries).collect(),
+            end,
+            size_max: usize::try_from(view.meta.top_k_max()).unwrap_or(usize::MAX),
+            memory: ReadMemory::new(&proxy.budget),
         }
     }
 
-    /// Takes the hits of the next search of the series, best first.
-    fn offer(&mut self, mut hits: Vec<Hit>) {
-        let offered = self.earlier.iter().chain(&self.page);
-        let offered: HashSet<_> = offered.map(Hit::identity).collect();
-        hits.retain(|hit| !offered.contains(&hit.identity()));
-        for hit in hits {
-            if self.shown.hits.contains(&hash_of_hit(&hit)) {
-                self.earlier.push(hit);
-            } else if self.to_skip > 0 {
-                self.to_skip -= 1;
-                self.earlier.push(hit);
-            } else if !self.is_full() {
-                self.page.push(hit);
+    /// Adds what a search for `size` places has `found`. Returns the size of the next search, if one is
+    /// needed.
+    pub(super) async fn extend(
+        &mut self,
+        found: Vec<Vec<T>>,
+        size: usize,
+    ) -> Result<Option<usize>, Failure> {
+        let end = self.end;
+        let bytes_before = self.bytes();
+        let found_bytes = HIT_BYTES * found.iter().map(Vec::len).sum::<usize>() as u64;
+        let mut orders = std::mem::take(&mut self.orders);
+        let extended = move || {
+            for (order, found) in orders.iter_mut().zip(found) {
+                order.extend(found, size, end);
             }
-        }
+            orders
+        };
+        self.orders = self.proxy.pool.run_sized(found_bytes, extended).await?;
+        self.memory.reserve(self.bytes() - bytes_before, REMEDY)?;
+        let is_done = size >= end || self.orders.iter().all(|it| it.has_ended);
+        Ok((!is_done).then(|| next_size(size).min(self.size_max)))
     }
 
-    fn is_full(&self) -> bool {
-        self.page.len() == self.limit
+    /// The hits of each query so far.
+    pub(super) fn orders(&self) -> impl Iterator<Item = &[T]> {
+        self.orders.iter().map(|it| &it.hits[..])
+    }
+
+    pub(super) fn into_orders(self) -> Vec<Vec<T>> {
+        self.orders.into_iter().map(|it| it.hits).collect()
+    }
+
+    fn bytes(&self) -> u64 {
+        HIT_BYTES * self.orders().map(<[T]>::len).sum::<usize>() as u64
+    }
+}
+
+/// The order of the rows for one query.
+struct Order<T> {
+    hits: Vec<T>,
+    /// Whether a search has found less than it was asked for. No larger one is consulted then.
+    has_ended: bool,
+}
+
+/// What takes one place in an order.
+#[derive(PartialEq, Eq, Hash)]
+enum Occupant<'h> {
+    Group(&'h GroupValue),
+    Row((&'h Pk, Option<u32>)),
+}
+
+fn occupant<T: Listed>(listed: &T) -> Occupant<'_> {
+    let hit = listed.hit();
+    let group = hit.group.as_ref();
+    group.map_or_else(|| Occupant::Row(hit.identity()), Occupant::Group)
+}
+
+impl<T: Listed> Order<T> {
+    /// Fills the places up to `size` with what a search of that size has `found`. The last search gives
+    /// all that it has. Places beyond `end` are not needed.
+    fn extend(&mut self, mut found: Vec<T>, size: usize, end: usize) {
+        if self.has_ended {
+            return;
+        }
+        self.has_ended = places(&found).count() < size;
+        let taken: HashSet<_> = self.hits.iter().map(occupant).collect();
+        found.retain(|hit| !taken.contains(&occupant(hit)));
+        let filled = if self.has_ended { end } else { size.min(end) };
+        let free = filled.saturating_sub(taken.len());
+        self.hits.extend(cut(found, 0, free));
     }
 }
 
 #[cfg(test)]
-mod tests;
+mod tests {
+    use holdfast_segment::{Holder, RowRef};
+    use holdfast_types::{RowIdx, SegmentId, Timestamp};
+
+    use super::*;
+
+    /// The keys in the first `end` places after these searches, each with its size. With `is_grouped`, keys
+    /// with the same tens are a group.
+    fn order_after(searches: &[(usize, &[i64])], end: usize, is_grouped: bool) -> Vec<Pk> {
+        let hit = |key: &i64| Hit {
+            distance: 0.0,
+            pk: Pk::Int(*key),
+            ts: Timestamp::ZERO,
+            row: RowRef {
+                segment: SegmentId(1),
+                row: RowIdx(0),
+                holder: Holder::QueryNode,
+            },
+            element: None,
+            group: is_grouped.then_some(GroupValue::Int(key / 10)),
+        };
+        let mut order = Order {
+            hits: Vec::new(),
+            has_ended: false,
+        };
+        for (size, keys) in searches {
+            order.extend(keys.iter().map(hit).collect(), *size, end);
+        }
+        order.hits.into_iter().map(|hit| hit.pk).collect()
+    }
+
+    #[test]
+    fn a_missed_row_follows_those_of_the_earlier_search_wherever_the_page_ends() {
+        // The second search misses 9, so its row 4 must wait for the third.
+        let searches: [(_, &[_]); 3] = [(2, &[2, 9]), (4, &[1, 2, 3, 4]), (8, &[0, 1, 2, 3, 4])];
+        let whole = [2, 9, 1, 3, 0, 4].map(Pk::Int);
+        for end in 1..=whole.len() {
+            assert_eq!(order_after(&searches, end, false), whole[..end]);
+        }
+    }
+
+    #[test]
+    fn an_order_that_has_ended_ignores_the_searches_that_other_queries_need() {
+        let searches: [(_, &[_]); 2] = [(2, &[5]), (8, &[4, 5, 6])];
+        assert_eq!(order_after(&searches, 8, false), [Pk::Int(5)]);
+    }
+
+    #[test]
+    fn a_group_takes_one_place_with_the_rows_that_it_had_first() {
+        let searches: [(_, &[_]); 2] = [(1, &[21, 22]), (3, &[10, 11, 20, 21, 30])];
+        let keys = [21, 22, 10, 11, 30].map(Pk::Int);
+        assert_eq!(order_after(&searches, 3, true), keys);
+    }
+}

@@ -13,7 +13,7 @@ use holdfast_ranking::{
 use holdfast_segment::{Explanation, GroupBy, SearchParams, SearchSpec};
 use holdfast_types::{Bm25Params, Failure, FieldSchema, Metric, Timestamp, TtlCutoff, VectorType};
 
-use crate::read::{effort, explain::ExplainedEffort, groups, order_by, window};
+use crate::read::{effort, groups, order_by, target::Target, window};
 
 /// The position of a search iterator.
 #[derive(Clone, Debug, PartialEq)]
@@ -22,6 +22,8 @@ pub(crate) struct IteratorState {
     pub(crate) token: String,
     /// The score after which the next page begins; absent at the first call.
     pub(crate) last_bound: Option<f32>,
+    /// The distances of all pages together.
+    pub(crate) range: DistanceRange,
 }
 
 /// A search as its parameters describe it, without the query vectors.
@@ -32,7 +34,10 @@ pub(crate) struct SearchPlan {
     /// Number of hits per query, without `offset`.
     pub(crate) limit: usize,
     pub(crate) offset: usize,
+    /// What the request asks of the indexes, before the collection's effort is applied.
     pub(crate) params: SearchParams,
+    /// `None` if the search is exact, or its indexes have no recall target.
+    pub(crate) target: Option<Target>,
     pub(crate) within: DistanceRange,
     /// How the nodes group the hits: for `grouping`, for that of a hybrid search, or for an aggregation.
     pub(crate) group_by: Option<GroupBy>,
@@ -53,8 +58,6 @@ pub(crate) struct SearchPlan {
     pub(crate) analyzer: Option<String>,
     /// Collects the work done in each segment, if the client asked for an explanation.
     pub(crate) explain: Option<Explanation>,
-    /// Collects the effort that the proxy chose, if the client asked for an explanation.
-    pub(crate) explained_effort: Option<ExplainedEffort>,
     /// Whether the answer says what recall it has.
     pub(crate) shows_recall: bool,
 }
@@ -66,7 +69,7 @@ impl SearchPlan {
         let field = vector_field(meta, params.text("anns_field").unwrap_or(""))?.clone();
         let metric = metric(meta, &field, params)?;
         let is_iterator = params.boolean("iterator")?.unwrap_or(false);
-        let iterator = iterator(params, is_iterator)?;
+        let mut iterator = iterator(params, is_iterator)?;
         let batch = match &iterator {
             Some(_) => window::number(params, "search_iter_batch_size")?,
             None => None,
@@ -92,7 +95,13 @@ impl SearchPlan {
                 "offset: Setting an offset is not permitted when using a search iterator v2",
             ));
         }
-        let within = within(&field, metric, params, iterator.as_ref())?;
+        let mut within = range(&field, metric, params, iterator.is_some())?;
+        if let Some(iterator) = &mut iterator {
+            iterator.range = within;
+            if let Some(score) = iterator.last_bound {
+                within = beyond(within, metric.score(score));
+            }
+        }
         let ignore_growing = params.boolean("ignore_growing")?.unwrap_or(false);
         // Clients pass the same parameters to searches by vectors, which have no analyzer.
         let analyzer = params
@@ -100,8 +109,10 @@ impl SearchPlan {
             .filter(|name| !name.is_empty() && metric == Metric::Bm25);
         let analyzer = analyzer.map(str::to_owned);
         let is_explained = params.boolean("explain")? == Some(true);
+        let asked = search_params(meta, &field, metric, params)?;
         let mut plan = Self {
-            params: search_params(meta, &field, metric, params)?,
+            params: asked,
+            target: Target::of(meta, metric, &asked),
             field,
             metric,
             limit,
@@ -117,7 +128,6 @@ impl SearchPlan {
             ignore_growing,
             analyzer,
             explain: is_explained.then(Explanation::default),
-            explained_effort: is_explained.then(ExplainedEffort::default),
             shows_recall: params.boolean("enable_recall_calculation")? == Some(true),
         };
         if let Some(grouping) = Grouping::of(&meta.schema, params)? {
@@ -138,12 +148,14 @@ impl SearchPlan {
         at: Timestamp,
         ttl_before: Option<TtlCutoff>,
     ) -> SearchSpec {
+        let top_k = self.limit + self.offset + usize::from(self.iterator.is_some());
+        let params = self.target.map(|it| it.params(self.params, top_k));
         SearchSpec {
             field: self.field.id,
             metric: self.metric,
             queries,
-            top_k: self.limit + self.offset + usize::from(self.iterator.is_some()),
-            params: self.params,
+            top_k,
+            params: params.unwrap_or(self.params),
             within: self.within,
             filter,
             group_by: self.group_by.clone(),
@@ -319,29 +331,26 @@ fn search_params(
         ef,
         nprobe,
         recall,
-        graph_effort: None,
-        ivf_effort: None,
         drop_ratio_search,
         exact: is_flat || (recall == Some(1.0) && ef.or(nprobe).is_none()),
         // No later page would return the rows of a segment that the first page has skipped.
         visits_all: params.boolean("iterator")? == Some(true),
-        is_repeatable: false,
         scoring,
         max_sim: super::vector_arrays::max_sim_params(params)?,
         minhash: meta.indexes_on(field.id).find_map(|i| match i.kind {
             IndexKind::MinHashLsh(params) => Some(params),
             _ => None,
         }),
+        ..SearchParams::default()
     })
 }
 
-/// The distances that are searched: within the range of a range search, and beyond the last page of
-/// an iterator.
-fn within(
+/// The distances that a range search covers.
+fn range(
     field: &FieldSchema,
     metric: Metric,
     params: &Params,
-    iterator: Option<&IteratorState>,
+    has_iterator_state: bool,
 ) -> Result<DistanceRange, Failure> {
     let radius = params.number::<f32>("radius")?;
     let range_filter = params.number::<f32>("range_filter")?;
@@ -374,7 +383,7 @@ fn within(
     }
     if let Some(mut range_filter) = range_filter {
         // The first kind of iterator pages by `range_filter`, and a wider range would repeat hits.
-        let is_page_bound = iterator.is_none() && params.boolean("iterator")? == Some(true);
+        let is_page_bound = !has_iterator_state && params.boolean("iterator")? == Some(true);
         if metric == Metric::Ip && range_filter.total_cmp(&1.0).is_eq() && !is_page_bound {
             range_filter += field.data_type.vector().map_or(0.0, unit_length_error);
         }
@@ -383,17 +392,19 @@ fn within(
     if let Some(radius) = radius {
         within.to = Bound::Excluded(metric.score(radius));
     }
-    if let Some(bound) = iterator.and_then(|i| i.last_bound) {
-        let bound = metric.score(bound);
-        let inside = match within.from {
-            Bound::Included(from) | Bound::Excluded(from) => bound < from,
-            Bound::Unbounded => false,
-        };
-        if !inside {
-            within.from = Bound::Excluded(bound);
-        }
-    }
     Ok(within)
+}
+
+/// The part of a range that is farther than `distance`.
+fn beyond(mut range: DistanceRange, distance: f32) -> DistanceRange {
+    let begins_later = match range.from {
+        Bound::Included(from) | Bound::Excluded(from) => distance < from,
+        Bound::Unbounded => false,
+    };
+    if !begins_later {
+        range.from = Bound::Excluded(distance);
+    }
+    range
 }
 
 /// How far rounding can lift the inner product of a unit vector with itself above 1.
@@ -424,5 +435,6 @@ fn iterator(params: &Params, is_iterator: bool) -> Result<Option<IteratorState>,
     Ok(Some(IteratorState {
         token,
         last_bound: params.number::<f32>("search_iter_last_bound")?,
+        range: DistanceRange::ALL,
     }))
 }

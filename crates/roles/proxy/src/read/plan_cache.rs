@@ -27,8 +27,6 @@ pub(crate) struct Planned {
     /// The time zone for the times in the filter.
     pub(crate) zone: Zone,
     pub(crate) filter: Option<Arc<Predicate>>,
-    /// Tells the pages of this filter from those of others.
-    pub(crate) filter_hash: u64,
 }
 
 struct Entry {

@@ -1,9 +1,11 @@
 //! Lets several pages of a search iterator share one search of the indexes.
 //!
-//! A page finds more hits than it returns, and the proxy remembers them. The next pages return those
-//! hits while their rows are certain to be [in place](Entry::is_in_place). Otherwise they compare only the
-//! rows with the hits' keys. That is an ordinary filtered search, so flushes, merges and expiry in
-//! between can't make it wrong. A page whose hits this proxy doesn't know searches the indexes.
+//! An iterator has a fixed series of growing searches, which all begin at its start. A page is cut from the
+//! first of them that reaches beyond it, and makes a search of its own once the series is exhausted. The
+//! proxy remembers the current search of the series. That only saves time: a proxy that remembers nothing
+//! repeats the series, and finds the same page.
+//!
+//! Exact searches agree wherever they begin. So theirs begin at the page, and their series has no end.
 
 use std::{
     collections::VecDeque,
@@ -21,25 +23,23 @@ use holdfast_types::{Failure, Namespace, Pk, Value};
 use parking_lot::Mutex;
 
 use super::{
+    pages,
     search::{self, Input, Search},
     view::View,
 };
-use crate::{Proxy, resolve};
+use crate::Proxy;
 
-/// One search finds the hits of this many pages, within [`HITS_MIN`] and [`HITS_MAX`].
-const PAGES: usize = 5;
 /// Clients begin with a page of one hit, to learn whether the server has iterators. At the recall
 /// target of iterators, this many hits cost little more, and serve the first real pages.
 const HITS_MIN: usize = 100;
-const HITS_MAX: usize = 5_120;
-/// Replaces [`HITS_MAX`] for an iterator's first page, because a long one is often the only one that is read.
-const FIRST_HITS_MAX: usize = 1_024;
+/// No search of the series is larger.
+const HITS_MAX: usize = 16_384;
 /// The number of iterators whose hits a proxy remembers.
-const ITERATORS_MAX: usize = 64;
+const ITERATORS_MAX: usize = 256;
 /// The number of hits that a proxy remembers, of all iterators together.
-const REMEMBERED_HITS_MAX: usize = 65_536;
-/// Hits with longer keys are not remembered, which bounds the memory.
-const KEY_BYTES_MAX: usize = 128;
+const REMEMBERED_HITS_MAX: usize = 131_072;
+/// Hits with longer keys count as several, which bounds the memory.
+const KEY_BYTES_PER_HIT: usize = 128;
 
 /// The hits that recent iterators have found ahead, with the newest iterator first.
 #[derive(Default)]
@@ -53,25 +53,41 @@ pub(super) struct IteratorKey {
     namespace: Option<Namespace>,
     query: Arc<[QueryVector]>,
     params: SearchParams,
+    /// The distances of all pages together.
+    range: DistanceRange,
+    /// The size of the first search of the series.
+    first_size: usize,
 }
 
-/// The result of one search of the indexes.
+/// The search of the series that a page has ended at.
 struct Entry {
     key: IteratorKey,
     /// The collection's definition at that time. Every change replaces it.
     meta: Weak<CollectionMeta>,
     shards: Arc<[ShardView]>,
-    /// The distance at which the search began. The entry says nothing about nearer rows.
+    /// Where that page began, and how many hits it needed.
     from: Bound<f32>,
+    wanted: usize,
+    found: Found,
+    /// The number of hits that the entry counts as.
+    weight: usize,
+}
+
+/// What one search of the series has found from the start of a page on.
+struct Found {
+    size: usize,
     /// Nearest first.
     hits: Vec<Hit>,
+    /// Whether the search has found less than its size, which exhausts the series.
+    is_last: bool,
 }
 
 impl IteratorKey {
-    /// Returns `None` unless the search is a page of an iterator that gains by reading ahead.
+    /// Returns `None` unless the search is a page of an iterator that gains by reading ahead. Rows that
+    /// expire would make remembered hits differ from new ones.
     pub(super) fn of(view: &View, search: &Search) -> Option<Self> {
         let plan = &search.plan;
-        plan.iterator.as_ref()?;
+        let iterator = plan.iterator.as_ref()?;
         let Input::Vectors(query) = &search.input else {
             return None;
         };
@@ -79,8 +95,8 @@ impl IteratorKey {
             && plan.field.data_type.is_dense_vector()
             && plan.group_by.is_none()
             && plan.explain.is_none()
-            && plan.offset == 0;
-        if !is_plain || plan.limit > HITS_MAX / 2 {
+            && !view.meta.has_ttl();
+        if !is_plain || plan.limit >= HITS_MAX / 4 {
             return None;
         }
         let mut rows = DefaultHasher::new();
@@ -100,28 +116,45 @@ impl IteratorKey {
             namespace: view.read.namespace.clone(),
             query: Arc::clone(query),
             params: plan.params,
+            range: iterator.range,
+            first_size: HITS_MIN.max(plan.limit + 1),
         })
     }
 }
 
-impl Entry {
-    /// The first `count` hits in a range, if all of them are known.
-    fn first_hits(&self, within: &DistanceRange, count: usize) -> Option<&[Hit]> {
-        let is_inside = |hit: &Hit| within.contains(hit.distance);
-        let first = self.hits.iter().position(is_inside)?;
-        let hits = self.hits[first..].get(..count)?;
-        let covers_start = first > 0 || self.from == within.from;
-        (covers_start && hits.iter().all(is_inside)).then_some(hits)
+impl Found {
+    /// The first `wanted` hits in a range, unless the search has not reached that far.
+    fn page(&self, within: &DistanceRange, wanted: usize) -> Option<Vec<Hit>> {
+        let first = self
+            .hits
+            .partition_point(|hit| !within.contains(hit.distance));
+        self.hits[first..].get(..wanted).map(<[Hit]>::to_vec)
     }
 
-    /// Whether `view` has the rows of these hits at the same positions. That is certain only for
-    /// flushed rows, because a stream-node may have been replaced.
-    fn is_in_place(&self, hits: &[Hit], view: &View) -> bool {
+    /// The size of the next search of the series, if there is one.
+    fn next_size(&self, is_exact: bool) -> Option<usize> {
+        match pages::next_size(self.size) {
+            _ if self.is_last => None,
+            next if next <= HITS_MAX => Some(next),
+            _ => is_exact.then_some(self.size),
+        }
+    }
+}
+
+impl Entry {
+    /// Whether a page would get at least as far in the series as this entry's did, and find the same there.
+    fn precedes(&self, view: &View, from: Bound<f32>, wanted: usize) -> bool {
         let version = |shard: &ShardView| (shard.shard, shard.version);
         let versions = self.shards.iter().map(version);
+        let is_not_nearer = match (self.from, from) {
+            (Bound::Included(own) | Bound::Excluded(own), Bound::Excluded(other)) => own <= other,
+            (Bound::Unbounded, _) => true,
+            (own, other) => own == other,
+        };
         self.meta.as_ptr() == Arc::as_ptr(&view.meta)
             && versions.eq(view.read.shards.iter().map(version))
-            && hits.iter().all(|hit| hit.row.holder == Holder::QueryNode)
+            && is_not_nearer
+            && self.wanted <= wanted
     }
 }
 
@@ -136,10 +169,11 @@ impl ReadAhead {
         entries.retain(|entry| entry.key != new.key);
         entries.truncate(ITERATORS_MAX - 1);
         entries.push_front(Arc::new(new));
-        let mut hits = 0;
+        let mut room = REMEMBERED_HITS_MAX;
         entries.retain(|entry| {
-            hits += entry.hits.len();
-            hits <= REMEMBERED_HITS_MAX
+            let left = room.checked_sub(entry.weight);
+            room = left.unwrap_or(room);
+            left.is_some()
         });
     }
 }
@@ -153,40 +187,72 @@ pub(super) async fn hits(
 ) -> Result<HitLists, Failure> {
     let plan = &search.plan;
     let wanted = plan.limit + 1;
+    let mut size = Some(key.first_size);
     if let Some(entry) = proxy.read_ahead.get(&key)
-        && let Some(known) = entry.first_hits(&plan.within, wanted)
+        && entry.precedes(view, plan.within.from, wanted)
     {
-        let rows_expire = resolve::expired_before(proxy, &view.meta).is_some();
-        if !rows_expire && entry.is_in_place(known, view) {
-            return Ok(vec![known.to_vec()]);
-        }
-        let found = search::hits(proxy, view, &by_keys_of(known, view, search)).await?;
-        // Some of the rows may have expired meanwhile.
-        if found.iter().all(|hits| hits.len() == wanted) {
-            return Ok(found);
+        match entry.found.page(&plan.within, wanted) {
+            Some(page) if page.iter().all(|hit| hit.row.holder == Holder::QueryNode) => {
+                return Ok(vec![page]);
+            }
+            // The stream-node may have been replaced by one that has the rows at other positions.
+            Some(page) => return search::hits(proxy, view, &by_keys_of(&page, view, search)).await,
+            None => size = entry.found.next_size(key.params.exact),
         }
     }
-    let is_first = plan
-        .iterator
-        .as_ref()
-        .is_some_and(|it| it.last_bound.is_none());
-    let hits_max = if is_first { FIRST_HITS_MAX } else { HITS_MAX };
-    let mut ahead = search.clone();
-    ahead.plan.limit = (PAGES * plan.limit).clamp(HITS_MIN, hits_max.max(plan.limit));
-    let mut found = search::hits(proxy, view, &ahead).await?;
-    if let Some(hits) = found.first_mut() {
-        let has_short_key =
-            |hit: &&Hit| !matches!(&hit.pk, Pk::Str(key) if key.len() > KEY_BYTES_MAX);
+    let mut last = None;
+    let mut page = None;
+    while let (None, Some(this_size)) = (&page, size) {
+        let found = search_ahead(proxy, view, search, &key, this_size).await?;
+        page = found.page(&plan.within, wanted);
+        size = found.next_size(key.params.exact);
+        last = Some(found);
+    }
+    if let Some(found) = last {
+        let weight = |hit: &Hit| match &hit.pk {
+            Pk::Int(_) => 1,
+            Pk::Str(key) => 1 + key.len() / KEY_BYTES_PER_HIT,
+        };
         proxy.read_ahead.insert(Entry {
             key,
             meta: Arc::downgrade(&view.meta),
             shards: Arc::clone(&view.read.shards),
             from: plan.within.from,
-            hits: hits.iter().take_while(has_short_key).cloned().collect(),
+            wanted,
+            weight: found.hits.iter().map(weight).sum(),
+            found,
         });
-        hits.truncate(wanted);
     }
-    Ok(found)
+    match page {
+        Some(page) => Ok(vec![page]),
+        None => search::hits(proxy, view, search).await,
+    }
+}
+
+/// Makes the search of the series that has this size.
+async fn search_ahead(
+    proxy: &Proxy,
+    view: &View,
+    search: &Search,
+    key: &IteratorKey,
+    size: usize,
+) -> Result<Found, Failure> {
+    let mut ahead = search.clone();
+    // The search of an iterator finds one hit more than its limit.
+    ahead.plan.limit = size - 1;
+    if !key.params.exact {
+        ahead.plan.within = key.range;
+    }
+    let found = search::hits(proxy, view, &ahead).await?;
+    let mut hits = found.into_iter().next().unwrap_or_default();
+    let is_last = hits.len() < size;
+    hits.retain(|hit| search.plan.within.contains(hit.distance));
+    hits.shrink_to_fit();
+    Ok(Found {
+        size,
+        hits,
+        is_last,
+    })
 }
 
 /// Restricts a search to the rows with the primary keys of `hits`.

@@ -82,7 +82,7 @@ impl Results {
     }
 
     /// Adds the work of the search as an output field.
-    pub(crate) fn add_explanation(&mut self, explanation: &Explanation, effort: Option<f64>) {
+    pub(crate) fn add_explanation(&mut self, explanation: &Explanation, effort: Option<f32>) {
         let column = explain::column(explanation, effort, self.data.scores.len());
         self.data.output_fields.push(column.field_name.clone());
         self.data.fields_data.push(column);

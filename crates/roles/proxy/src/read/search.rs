@@ -28,9 +28,7 @@ use crate::{
     read::{
         all_fields,
         boost::Boosts,
-        buckets,
-        explain::ExplainedEffort,
-        filter, groups,
+        buckets, filter, groups,
         guarantee::{ConsistencyRequest, guarantee},
         highlight::Highlighter,
         hybrid, isolation,
@@ -38,7 +36,7 @@ use crate::{
         nearest::Compared,
         order_by,
         output::Output,
-        pages::{self, PageSearch},
+        pages,
         plan::{self, SearchPlan},
         plan_cache::{PlanCache, Planned},
         protect::protect,
@@ -46,6 +44,7 @@ use crate::{
         recall,
         rerank::{self, Functions, Rerank},
         results::{Results, answer, collect},
+        target::Target,
         terms::Texts,
         vector_arrays,
         view::{Scope, View, with_view},
@@ -61,10 +60,6 @@ use crate::{
 pub(crate) struct Search {
     pub(crate) plan: SearchPlan,
     pub(crate) filter: Option<Arc<Predicate>>,
-    /// Tells the pages of this filter from those of others.
-    pub(crate) filter_hash: u64,
-    /// The time of a search of the past; 0 for none.
-    pub(crate) travel_timestamp: u64,
     pub(crate) input: Input,
     pub(crate) boosts: Option<Arc<Boosts>>,
     /// The chain of the stage L0, which changes the scores of the nearest rows.
@@ -72,7 +67,6 @@ pub(crate) struct Search {
     pub(crate) rerank: Option<Rerank>,
     pub(crate) highlighter: Option<Highlighter>,
     pub(crate) aggregation: Option<Arc<SearchAggregation>>,
-    pub(crate) page: PageSearch,
 }
 
 impl Search {
@@ -151,7 +145,6 @@ pub(crate) async fn search(
         }
     }
     let mut search = parse(&proxy.plans, &meta, request, &mut memory)?;
-    search.travel_timestamp = travel_timestamp;
     proxy
         .admission
         .limiter
@@ -172,8 +165,8 @@ pub(crate) async fn search(
         proxy, view, &search, &output
     ))?;
     if let Some(explanation) = &search.plan.explain {
-        let effort = search.plan.explained_effort.as_ref();
-        results.add_explanation(explanation, effort.and_then(ExplainedEffort::rounded));
+        let target = search.plan.target.as_ref();
+        results.add_explanation(explanation, target.and_then(Target::applied_effort));
     }
     let session_ts = if search.plan.is_iterator { ts.0 } else { 0 };
     Ok(results.into_reply(collection_name, session_ts))
@@ -193,14 +186,10 @@ pub(crate) fn parse(
         ));
     }
     let (Functions { rerank, boosts }, rescoring) = functions(meta, &request, memory)?;
-    let Planned {
-        plan,
-        filter,
-        filter_hash,
-        ..
-    } = plans.get_or_plan(meta, &mut request, |request, similar| {
-        plan(meta, request, similar, memory)
-    })?;
+    let Planned { plan, filter, .. } =
+        plans.get_or_plan(meta, &mut request, |request, similar| {
+            plan(meta, request, similar, memory)
+        })?;
     let is_ranked = rerank.is_some() || boosts.is_some() || rescoring.is_some();
     if is_ranked && plan.is_iterator {
         return Err(Failure::new(
@@ -257,15 +246,12 @@ pub(crate) fn parse(
     let mut search = Search {
         plan,
         filter,
-        filter_hash,
-        travel_timestamp: 0,
         input,
         boosts: boosts.map(Arc::new),
         rescoring,
         rerank,
         highlighter: highlighter.transpose()?,
         aggregation: None,
-        page: PageSearch::Asked,
     };
     groups::check_ranking(&search)?;
     if let Some(spec) = &request.search_aggregation {
@@ -301,16 +287,10 @@ pub(super) fn plan(
         }
     };
     let templates = std::mem::take(&mut request.expr_template_values);
-    let filter_hash = pages::hash_of_filter(&request.dsl, &templates, &zone);
     let filter = filter::parse(&request.dsl, templates, meta, &zone, memory)?;
     vector_arrays::check_filter(&plan, filter.as_deref())?;
     isolation::check(meta, filter.as_deref())?;
-    Ok(Planned {
-        plan,
-        zone,
-        filter,
-        filter_hash,
-    })
+    Ok(Planned { plan, zone, filter })
 }
 
 /// The functions that rank the hits of a search, and its chain of the stage L0.
@@ -370,26 +350,17 @@ async fn run(
     }
     let prefetching = view.prefetching(search, output);
     let view = prefetching.as_ref().unwrap_or(view);
-    let page_number = pages::number(search);
     // The hits begin with `offset` rows that are not returned.
-    let (found, offset, recalls) = if let Some(number @ 1..) = page_number {
-        let (found, recalls) = Box::pin(pages::later(proxy, view, search, number)).await?;
-        (found, 0, recalls)
-    } else {
-        let found = match IteratorKey::of(view, search) {
-            Some(key) => Box::pin(read_ahead::hits(proxy, view, search, key)).await?,
-            None => hits(proxy, view, search).await?,
-        };
-        let recalls = if search.plan.shows_recall {
-            Box::pin(recall::calculate(proxy, view, search, &found)).await?
-        } else {
-            Vec::new()
-        };
-        (found, search.plan.offset, recalls)
+    let found = match IteratorKey::of(view, search) {
+        Some(key) => Box::pin(read_ahead::hits(proxy, view, search, key)).await?,
+        None => pages::hits(proxy, view, search).await?,
     };
-    if let Some(number) = page_number {
-        pages::remember(proxy, view, search, number, &found);
-    }
+    let recalls = if search.plan.shows_recall {
+        Box::pin(recall::calculate(proxy, view, search, &found)).await?
+    } else {
+        Vec::new()
+    };
+    let page = |hits| pages::cut(hits, search.plan.offset, search.plan.limit);
     if let Some(aggregation) = &search.aggregation {
         let results = buckets::answer(aggregation, proxy, view, found, (&search.plan, output));
         return Ok((Box::pin(results).await?.with_recalls(recalls), view.ts));
@@ -397,18 +368,15 @@ async fn run(
     if let Some(rerank) = &search.rerank {
         let metric = search.plan.metric;
         // The page is cut first. Ranking the skipped rows too would move rows between pages.
-        let pages = found
-            .into_iter()
-            .map(|hits| page(hits, offset, search.plan.limit));
+        let pages = found.into_iter().map(page);
         let queries: Vec<_> = pages.map(|hits| vec![(metric, hits)]).collect();
         let ranked = Box::pin(rerank.rank(proxy, view, queries)).await?;
         let (found, scores) = match (&search.plan.grouping, rerank) {
             // A chain decides the order by itself, also of hits in groups.
-            (None, _) | (_, Rerank::Chain(_)) => hybrid::page(ranked, 0, usize::MAX),
+            (None, _) | (_, Rerank::Chain(_)) => hybrid::hits_and_scores(ranked),
             (Some(grouping), _) => {
                 let order = rerank.order(&[metric]);
-                let all = (0, usize::MAX);
-                groups::pages(grouping, proxy, ranked, order, all).await?
+                hybrid::hits_and_scores(groups::ordered(grouping, proxy, ranked, order).await?)
             }
         };
         let digits = search.plan.round_decimal;
@@ -429,10 +397,7 @@ async fn run(
     }
     let mut found: HitLists = match search.plan.iterator {
         Some(_) => Box::pin(keep_ties_together(proxy, view, search, found)).await?,
-        None => found
-            .into_iter()
-            .map(|list| page(list, offset, search.plan.limit))
-            .collect(),
+        None => found.into_iter().map(page).collect(),
     };
     // Only the page is sorted. Sorting the skipped rows too would move rows between pages.
     if let Some(order) = &search.plan.order_by {
@@ -508,8 +473,7 @@ async fn keep_ties_together(
     Ok(found)
 }
 
-/// The hits of a search on a view, including those before the offset. For an iterator, one more
-/// than fits on a page.
+/// The hits of a single search for `offset + limit` rows. For an iterator, one more than fits on a page.
 pub(crate) async fn hits(proxy: &Proxy, view: &View, search: &Search) -> Result<HitLists, Failure> {
     let compared = Compared::of(proxy, view, search).await?;
     let filter = search.filter.clone();
@@ -524,14 +488,4 @@ pub(crate) async fn hits(proxy: &Proxy, view: &View, search: &Search) -> Result<
         None => Ok(found),
         Some(boosts) => Box::pin(boosts.apply(proxy, view, search, &compared, found)).await,
     }
-}
-
-/// The hits after the offset. With grouping, the offset and the limit count groups.
-fn page(mut list: Vec<Hit>, offset: usize, limit: usize) -> Vec<Hit> {
-    let mut sizes = groups::each(&list).map(<[Hit]>::len);
-    let skipped: usize = sizes.by_ref().take(offset).sum();
-    let kept: usize = sizes.take(limit).sum();
-    list.truncate(skipped + kept);
-    list.drain(..skipped);
-    list
 }
