@@ -14,8 +14,11 @@ pytestmark = [pytest.mark.process, pytest.mark.slow, pytest.mark.timeout(600)]
 
 @pytest.fixture
 def cluster(tmp_path, _servers):
-    env = {"HOLDFAST_COORDINATOR__SCHEDULING_INTERVAL": "100ms"}
-    with run_cluster(tmp_path, SEPARATE_ROLES, _servers, env=env) as running:
+    def schedule_often(cluster):
+        for node in cluster.nodes:
+            node.env |= {"HOLDFAST_COORDINATOR__SCHEDULING_INTERVAL": "100ms"}
+
+    with run_cluster(tmp_path, SEPARATE_ROLES, _servers, schedule_often) as running:
         yield running
 
 

@@ -17,7 +17,6 @@ use holdfast_ranking::{
     chain::{Chain, Chains},
 };
 use holdfast_runtime::Reservation;
-use holdfast_segment::Hit;
 use holdfast_types::{
     Failure, FunctionKind, PkList, Timestamp,
     limits::{MAX_NQ, MAX_TOP_K},
