@@ -97,9 +97,9 @@ def test_a_ranker_sees_the_rows_of_one_page(client, poor):
 
 def test_a_later_page_has_the_rows_that_an_earlier_one_has_missed(client, poor):
     search = of(data=QUERIES[:1], ef=8)
-    pages = [client.search(poor, limit=500, offset=at, **search)[0].ids for at in range(0, 6_500, 500)]
+    pages = [client.search(poor, limit=100, offset=at, **search)[0].ids for at in range(0, 6_100, 100)]
     assert sorted(itertools.chain(*pages)) == list(range(len(ROWS)))
-    assert set(pages[0]) != set(np.argsort(((ROWS - QUERIES[0]) ** 2).sum(axis=1))[:500])
+    assert set(pages[0]) != set(np.argsort(((ROWS - QUERIES[0]) ** 2).sum(axis=1))[:100])
 
 
 def test_the_offset_of_a_hybrid_search_changes_none_of_its_searches(client, poor):
@@ -149,10 +149,12 @@ def test_a_reader_who_begins_after_a_write_sees_every_row_once(client, name, par
     # Seven rows share each place, so ties cross the ends of pages.
     places = {key: key // 7 for key in range(100)}
     client.insert(name, [{"id": key, "v": [places[key], 0]} for key in RNG.permutation(100).tolist()])
-    assert page(0) == list(range(10))
+    assert 3 in page(0)
     places[3] = 2.5
     client.upsert(name, {"id": 3, "v": [places[3], 0]})
-    assert [key for offset in range(0, 110, 10) for key in page(offset)] == sorted(places, key=places.get)
+    found = [key for offset in range(0, 110, 10) for key in page(offset)]
+    assert sorted(found) == list(range(100))
+    assert [places[key] for key in found] == sorted(places.values())
 
 
 @pytest.mark.parametrize("options", [{}, {"group_by_field": "kind"}], ids=["rows", "groups"])

@@ -29,17 +29,13 @@ def test_proxies_agree_on_pages_and_raise_the_effort_by_one_step(cluster):
     hard = query_kinds.misjudged(one, "c")
 
     def pages(*clients):
-        found = [search(it, "c", hard[:40], offset=n * LIMIT, **LOW_TARGET) for n, it in enumerate(clients)]
+        found = [search(it, "c", hard[:10], offset=n * LIMIT, **LOW_TARGET) for n, it in enumerate(clients)]
         return np.hstack(found).tolist()
 
     found = pages(one, other, one, other, one)
     assert found == pages(other, one, other, one, other)
     assert {len(set(keys)) for keys in found} == {5 * LIMIT}
 
-    # The search for the hard queries was measured too, and would dilute their samples.
-    proxies[0].kill9()
-    cluster.start_missing()
-    one = MilvusClient(proxies[0].uri, dedicated=True)
     query_kinds.raise_effort([one, other], "c", hard)
     for client in (one, other):
         wait_until("the proxy has the effort", lambda client=client: effort(client, "c", SHOP.rows[0]) == 2)

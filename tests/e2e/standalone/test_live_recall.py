@@ -47,11 +47,7 @@ def test_a_missed_target_raises_the_effort_which_is_shown_and_outlives_a_restart
     with connected(server) as client:
         query_kinds.create(client, "c", GRAPH)
         hard = query_kinds.misjudged(client, "c")
-    assert status(server) == (1, [])
-    # The search for those queries was measured too, and would dilute their samples.
-    server.restart()
-    with connected(server) as client:
-        client.load_collection("c")
+        assert status(server) == (1, [])
         before = SHOP.recalls(hard, search(client, "c", hard, **LOW_TARGET)).mean()
         query_kinds.raise_effort([client], "c", hard)
         assert SHOP.recalls(hard, search(client, "c", hard, **LOW_TARGET)).mean() > before + 0.03
@@ -91,7 +87,7 @@ def test_garbage_collection_deletes_the_samples_that_release_0_7_0_has_stored(st
     samples.parent.mkdir(parents=True)
     samples.write_bytes(b"HFRS")
     run = Operator(server, None).run
-    assert "recall" not in run("scrub") + run("status")
+    assert "recall" not in run("store", "scrub") + run("status")
     server.env |= {"HOLDFAST_COORDINATOR__GC_INTERVAL": "1s"}
     server.restart()
     wait_until("the samples are deleted", lambda: not samples.exists())

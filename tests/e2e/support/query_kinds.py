@@ -120,7 +120,8 @@ def metric(server, name: str, series: str) -> float | None:
 def misjudged(client, name: str) -> np.ndarray:
     """Different queries whose mean recall is far below the `LOW_TARGET`: the worst tenth of some means of two rows."""
     queries = SHOP.stored(np.random.default_rng(2), 4_000, 2)
-    found = [keys for part in np.split(queries, 8) for keys in search(client, name, part, **LOW_TARGET)]
+    # Live recall does not measure searches with `ignore_growing`.
+    found = search(client, name, queries, ignore_growing=True, **LOW_TARGET)
     recalls = SHOP.recalls(queries, found)
     worst = np.argsort(recalls)[:400]
     assert recalls[worst].mean() < 0.83

@@ -4,6 +4,9 @@
 //! were the end of a search for `offset + limit` hits, that row would shift the others, so that one
 //! appeared twice and the new one never. So every page makes the same series of growing searches, as far as
 //! it needs them. Each search extends the order by its best rows that are not in it yet.
+//!
+//! Exact searches need the series too, because their size decides which of several rows with the same
+//! distance they return.
 
 use std::collections::HashSet;
 
@@ -31,19 +34,10 @@ pub(super) fn next_size(size: usize) -> usize {
 
 /// The hits of a search up to the end of its page, including those before the offset.
 pub(super) async fn hits(proxy: &Proxy, view: &View, search: &Search) -> Result<HitLists, Failure> {
-    if search.plan.offset == 0 || is_exact(search) {
+    if search.plan.offset == 0 {
         return search::hits(proxy, view, search).await;
     }
     Box::pin(by_series(proxy, view, search)).await
-}
-
-/// Whether the hits of a search are certain to begin with those of the same search for fewer. Groups
-/// and functions see only some of the rows, even if all are compared.
-fn is_exact(search: &Search) -> bool {
-    search.plan.params.exact
-        && search.plan.group_by.is_none()
-        && search.boosts.is_none()
-        && search.rescoring.is_none()
 }
 
 async fn by_series(proxy: &Proxy, view: &View, search: &Search) -> Result<HitLists, Failure> {

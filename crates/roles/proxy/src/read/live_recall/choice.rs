@@ -19,7 +19,7 @@ const FIRST_SHARE: f32 = 0.15;
 const FIRST_QUERIES: f32 = 3_000.0;
 const SHARE: f32 = 0.02;
 /// A sample is taken to cost at least as much as this many queries.
-const COST_MIN: f32 = 3.0;
+const COST_MIN: f32 = 4.0;
 /// The approximate number of samples in the moving average of their cost.
 const COST_WINDOW: f32 = 16.0;
 /// The credit, in samples, with which a query is certain to be sampled. No more is saved up.
@@ -208,9 +208,9 @@ mod tests {
     fn samples_cost_their_share_of_the_first_queries_and_of_later_ones() {
         let chooser = Chooser::default();
         let samples = |queries| weights(&chooser, queries, 0).len();
-        assert!((120..180).contains(&samples(0..3_000)));
+        assert!((90..135).contains(&samples(0..3_000)));
         samples(3_000..10_000);
-        assert!((160..240).contains(&samples(10_000..40_000)));
+        assert!((120..180).contains(&samples(10_000..40_000)));
         (0..100).for_each(|_| chooser.note_cost(CLASS, 30.0));
         assert!((10..30).contains(&samples(40_000..70_000)));
         chooser.restart(CLASS);
@@ -221,7 +221,7 @@ mod tests {
     fn a_repeated_query_is_sampled_once_and_leaves_its_share_to_the_others() {
         let chooser = Chooser::default();
         let weights = weights(&chooser, 0..300, 32);
-        assert!((150..=301).contains(&weights.len()), "{}", weights.len());
+        assert!((120..=301).contains(&weights.len()), "{}", weights.len());
         let queries: f32 = weights.iter().sum();
         assert!((240.0..360.0).contains(&queries), "{queries}");
     }
