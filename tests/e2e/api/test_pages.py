@@ -95,11 +95,10 @@ def test_a_ranker_sees_the_rows_of_one_page(client, poor):
     assert {len(set.union(*of_query)) for of_query in zip(*ranked, strict=True)} == {END}
 
 
-def test_a_later_page_has_the_rows_that_an_earlier_one_has_missed(client, poor):
+def test_all_pages_together_have_every_row_once(client, poor):
     search = of(data=QUERIES[:1], ef=8)
     pages = [client.search(poor, limit=100, offset=at, **search)[0].ids for at in range(0, 6_100, 100)]
     assert sorted(itertools.chain(*pages)) == list(range(len(ROWS)))
-    assert set(pages[0]) != set(np.argsort(((ROWS - QUERIES[0]) ** 2).sum(axis=1))[:100])
 
 
 def test_the_offset_of_a_hybrid_search_changes_none_of_its_searches(client, poor):

@@ -117,7 +117,7 @@ impl IteratorKey {
             query: Arc::clone(query),
             params: plan.params,
             range: iterator.range,
-            first_size: HITS_MIN.max(plan.limit + 1),
+            first_size: HITS_MIN.max(plan.limit) + 1,
         })
     }
 }
