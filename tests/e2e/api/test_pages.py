@@ -60,7 +60,7 @@ RESCORING = FunctionChain(FunctionChainStage.L0_RERANK).map(
     "$score", fn.num_combine(col("$score"), col("$id"), mode="weighted", weights=[1, 0.01])
 )
 SEARCHES = {
-    "target": of(recall=0.5),
+    "target": of("w", recall=0.5),
     "ef": of(ef=8),
     "nprobe": of("w", nprobe=1),
     "groups": of(ef=8) | {"group_by_field": "kind"},
@@ -96,7 +96,7 @@ def test_a_ranker_sees_the_rows_of_one_page(client, poor):
 
 
 def test_all_pages_together_have_every_row_once(client, poor):
-    search = of(data=QUERIES[:1], ef=8)
+    search = of("w", QUERIES[:1], nprobe=1)
     pages = [client.search(poor, limit=100, offset=at, **search)[0].ids for at in range(0, 6_100, 100)]
     assert sorted(itertools.chain(*pages)) == list(range(len(ROWS)))
 
@@ -111,7 +111,7 @@ def test_the_offset_of_a_hybrid_search_changes_none_of_its_searches(client, poor
 
 def test_the_hits_of_an_iterator_do_not_depend_on_what_the_proxy_has_read_ahead(client, poor):
     def iterator(query):
-        return client.search_iterator(poor, batch_size=20, **of(data=[query], ef=8))
+        return client.search_iterator(poor, batch_size=20, **of("w", [query], nprobe=1))
 
     def read(pages, count):
         return [key for _ in range(count) for key in pages.next().ids()]
