@@ -1,4 +1,4 @@
-"""What a collection with `AUTOINDEX` gets once it is searched: blocks in memory, and fewer and denser graphs."""
+"""What a collection with `AUTOINDEX` gets once it is searched: fewer and denser graphs, which are walked by blocks."""
 
 import bulk
 import numpy as np
@@ -14,6 +14,7 @@ RNG = np.random.default_rng(1)
 VECTORS = (RNG.standard_normal((53_000, 10)) @ RNG.standard_normal((10, 16))).astype(np.float32)
 ROWS, QUERIES = VECTORS[:52_000], VECTORS[52_000:]
 WITH_BLOCKS, WITHOUT_BLOCKS = "1-bit codes", "8-bit codes"
+LENT, BLOCK_BYTES = "holdfast_runtime_memory_lent_bytes", len(ROWS) * 1_024
 
 
 def fill(server, *ends):
@@ -37,8 +38,8 @@ def is_indexing(server):
     return "indexing" in Operator(server, None).run("status")
 
 
-def search(client, queries, offset=0, **params):
-    return client.search("c", list(queries), limit=10, offset=offset, search_params={"params": params})
+def search(client, queries, **params):
+    return client.search("c", list(queries), limit=10, search_params={"params": params})
 
 
 def walks(client):
@@ -51,44 +52,33 @@ def recall(client, queries, rows):
     return np.mean([np.isin(true, hits.ids) for hits, true in zip(search(client, queries), best, strict=True)])
 
 
-def test_pages_fit_together_although_blocks_arrive_or_go_in_between(start_server):
-    server = start_server()
-    client = fill(server, 20_000)
-    assert server.metric("holdfast_runtime_memory_lent_bytes") == 0
-    queries = ROWS[:80] + ROWS[80:160]
-    pages = [search(client, queries, offset, recall=0.5) for offset in (0, 10)]
-    assert walks(client) == [WITHOUT_BLOCKS]
-
-    def has_blocks():
-        search(client, QUERIES[:50], ef=10)
-        return walks(client) == [WITH_BLOCKS]
-
-    wait_until("the blocks are derived", has_blocks, TIMEOUT)
-    assert server.metric("holdfast_runtime_memory_lent_bytes") == 20_000 * 1_024
-    pages += [search(client, queries, offset, recall=0.5) for offset in (20, 30)]
-    assert {len({key for page in pages for key in page[query].ids}) for query in range(len(queries))} == {40}
-    assert recall(client, QUERIES[:200], ROWS[:20_000]) >= 0.97
-
-    queries = ROWS[160:240] + ROWS[240:320]
-    pages = [search(client, queries, recall=0.5)]
-    client.release_collection("c")
-    wait_until("the blocks are freed", lambda: server.metric("holdfast_runtime_memory_lent_bytes") == 0, TIMEOUT)
-    client.load_collection("c")
-    assert walks(client) == [WITHOUT_BLOCKS]
-    pages += [search(client, queries, offset, recall=0.5) for offset in (10, 20)]
-    assert {len({key for page in pages for key in page[query].ids}) for query in range(len(queries))} == {30}
-
-
-def test_a_shard_that_rests_and_is_searched_gets_one_denser_graph(start_server):
+def test_a_shard_that_rests_and_is_searched_gets_one_denser_graph_whose_hits_need_no_memory(start_server):
     server = start_server(env={"HOLDFAST_COORDINATOR__SCHEDULING_INTERVAL": "100ms"})
     client = fill(server, 47_000, 52_000)
+    assert server.metric(LENT) == 0
 
     def is_refined():
         search(client, QUERIES[RNG.integers(0, len(QUERIES), 20)])
-        return served_by(client).startswith("HNSW (M 16, efConstruction 200, layout compact) for 52000 rows, because")
+        return served_by(client).startswith("HNSW (M 16, efConstruction 200, layout derived) for 52000 rows, because")
 
     wait_until("the shard is refined", is_refined, TIMEOUT)
     assert served_by(client).endswith("because the collection is searched, and its rows rest")
-    wait_until("the new graph has blocks", lambda: is_refined() and walks(client) == [WITH_BLOCKS], TIMEOUT)
+    wait_until("the new graph serves", lambda: walks(client) == [WITH_BLOCKS], TIMEOUT)
+    assert server.metric(LENT) == BLOCK_BYTES
     assert recall(client, QUERIES[:200], ROWS) >= 0.97
     assert not is_indexing(server)
+
+    def answers():
+        queries = [*QUERIES[:30], *(ROWS[:30] + ROWS[30:60])]
+        found = [search(client, queries, **params) for params in ({}, {"recall": 0.5}, {"ef": 10})]
+        return [(hits.ids, hits.distances) for each in found for hits in each]
+
+    expected = answers()
+    # With the smaller budget, the coordinator would soon have the graph built again without blocks.
+    for budget, lent in (("1GiB", BLOCK_BYTES), ("64MiB", 0)):
+        server.stop()
+        server.env |= {"HOLDFAST_MEMORY_BUDGET": budget, "HOLDFAST_COORDINATOR__SCHEDULING_INTERVAL": "1h"}
+        client = MilvusClient(server.start().uri, dedicated=True)
+        client.load_collection("c")
+        wait_until("the blocks are derived if they fit", lambda lent=lent: server.metric(LENT) == lent, TIMEOUT)
+        assert answers() == expected and walks(client) == [WITH_BLOCKS] and server.metric(LENT) == lent

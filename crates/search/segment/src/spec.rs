@@ -97,11 +97,6 @@ pub struct SearchParams {
     /// The recall target, for a graph without `ef` or an IVF index without `nprobe`. `None` means a
     /// fixed effort.
     pub recall: Option<f32>,
-    /// The share of the calibrated effort that a graph makes for `recall`: above 0, and at most 1.
-    /// `None` means all of it.
-    pub graph_effort: Option<f32>,
-    /// Like `graph_effort`, for an IVF index.
-    pub ivf_effort: Option<f32>,
     /// Sparse: share of the query's entries to leave out, those with the smallest values. In
     /// `0.0..1.0`.
     pub drop_ratio_search: f32,
@@ -112,9 +107,6 @@ pub struct SearchParams {
     /// Whether the caller merges the hits with those of other query-nodes, and then itself searches the
     /// segments again whose hits [exceed their share](Hit::exceeds_share).
     pub is_part: bool,
-    /// Whether all replicas must find the same hits, now and later. A graph is then walked without the
-    /// blocks that a node may have derived for it.
-    pub is_repeatable: bool,
     /// Sparse: how rows are scored. For the metric BM25, with the average length of the texts; the
     /// values of a query are then the weights of its terms.
     pub scoring: SparseScoring,
@@ -147,13 +139,9 @@ impl SearchParams {
         (by_ratio as usize).max(self.ef.unwrap_or(NEIGHBOURS_DEFAULT))
     }
 
-    /// The recall target of a graph for `limit` hits, if the search has one.
-    pub(crate) fn graph_target(&self, limit: usize) -> Option<RecallTarget> {
+    /// The recall target of an index for `limit` hits, if the search has one.
+    pub(crate) fn target(&self, limit: usize) -> Option<RecallTarget> {
         self.recall.map(|recall| RecallTarget::new(recall, limit))
-    }
-
-    pub(crate) fn ivf_target(&self, limit: usize) -> Option<RecallTarget> {
-        self.graph_target(limit)
     }
 }
 

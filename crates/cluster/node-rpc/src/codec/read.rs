@@ -412,13 +412,10 @@ fn search_to_wire(spec: &SearchSpec) -> Result<pb::SearchSpec, Failure> {
                 ef,
                 nprobe,
                 recall,
-                graph_effort,
-                ivf_effort,
                 drop_ratio_search,
                 exact,
                 visits_all,
                 is_part,
-                is_repeatable,
                 scoring,
                 minhash,
                 max_sim,
@@ -430,7 +427,6 @@ fn search_to_wire(spec: &SearchSpec) -> Result<pb::SearchSpec, Failure> {
         ttl_before,
         explain,
     } = spec;
-    let effort = graph_effort.zip(*ivf_effort).map(|(a, b)| a.max(b));
     Ok(pb::SearchSpec {
         explain: explain.is_some(),
         field: field.0,
@@ -440,14 +436,10 @@ fn search_to_wire(spec: &SearchSpec) -> Result<pb::SearchSpec, Failure> {
         ef: ef.map(|ef| ef as u64),
         nprobe: nprobe.map(|n| n as u64),
         recall: *recall,
-        effort,
-        graph_effort: graph_effort.filter(|own| Some(*own) != effort),
-        ivf_effort: ivf_effort.filter(|own| Some(*own) != effort),
         drop_ratio_search: *drop_ratio_search,
         exact: *exact,
         visits_all: *visits_all,
         is_part: *is_part,
-        is_repeatable: *is_repeatable,
         ann_ratio: max_sim.ann_ratio,
         candidates: max_sim.candidates.map(|n| n as u64),
         minhash: minhash.map(|m| pb::MinHash {
@@ -485,14 +477,10 @@ fn search_from_wire(wire: pb::SearchSpec) -> Result<SearchSpec, Malformed> {
         ef,
         nprobe,
         recall,
-        effort,
-        graph_effort,
-        ivf_effort,
         drop_ratio_search,
         exact,
         visits_all,
         is_part,
-        is_repeatable,
         from,
         to,
         filter,
@@ -516,10 +504,6 @@ fn search_from_wire(wire: pb::SearchSpec) -> Result<SearchSpec, Malformed> {
     if recall.is_some_and(|recall| !(0.0..=1.0).contains(&recall)) {
         return Err(Malformed::new("recall", "not in 0..=1"));
     }
-    let mut efforts = [effort, graph_effort, ivf_effort].into_iter().flatten();
-    if efforts.any(|effort| !(f32::MIN_POSITIVE..=1.0).contains(&effort)) {
-        return Err(Malformed::new("effort", "not above 0 and at most 1"));
-    }
     if !(0.0..1.0).contains(&drop_ratio_search) {
         return Err(Malformed::new("drop_ratio_search", "not in 0..1"));
     }
@@ -536,13 +520,10 @@ fn search_from_wire(wire: pb::SearchSpec) -> Result<SearchSpec, Malformed> {
             ef: ef.map(|ef| size("ef", ef)).transpose()?,
             nprobe: nprobe.map(|n| size("nprobe", n)).transpose()?,
             recall,
-            graph_effort: graph_effort.or(effort),
-            ivf_effort: ivf_effort.or(effort),
             drop_ratio_search,
             exact,
             visits_all,
             is_part,
-            is_repeatable,
             max_sim: MaxSimParams {
                 ann_ratio,
                 candidates: candidates.map(|n| size("candidates", n)).transpose()?,

@@ -148,11 +148,11 @@ async fn the_fast_layout_is_never_chosen_and_stays_where_it_is() {
 async fn a_large_graph_gets_denser_once_its_collection_is_searched_and_its_shard_rests() {
     let w = world(128).await;
     w.service.load(&whole()).await.unwrap();
-    let dense = IndexKind::AUTO_DENSE;
+    let dense = IndexKind::AUTO_DERIVED;
     let one = [(50_000, COMPACT)];
-    assert_eq!(w.later_builds(&one).await, [], "it is not searched");
-    let store = &w.service.parts.store;
-    store.put_recall_samples(w.c().id, 1, b"").await.unwrap();
+    *w.queries.searched_queries.lock() = 299;
+    assert_eq!(w.later_builds(&one).await, [], "it is hardly searched");
+    *w.queries.searched_queries.lock() = 300;
     w.clock.advance(DELAY);
     assert_eq!(w.later_builds(&one).await, [(0, dense.clone())]);
 
@@ -162,6 +162,22 @@ async fn a_large_graph_gets_denser_once_its_collection_is_searched_and_its_shard
     assert_eq!(w.later_builds(&two).await, [], "they are merged first");
     w.set_unflushed(20_000);
     assert_eq!(w.later_builds(&one).await, [], "rows are on their way");
+}
+
+/// The budget is 16 GiB, and the blocks of a million rows take 1.2 GB.
+#[tokio::test]
+async fn refined_graphs_are_walked_by_blocks_only_while_those_fit() {
+    let w = world(128).await;
+    w.service.load(&whole()).await.unwrap();
+    *w.queries.searched_queries.lock() = 300;
+    let [dense, derived] = [IndexKind::AUTO_DENSE, IndexKind::AUTO_DERIVED];
+    let builds = async |rows, kind: &IndexKind| w.later_builds(&[(rows, Some(kind.clone()))]).await;
+    assert_eq!(builds(1_000_000, &dense).await, [(0, derived.clone())]);
+    let too_large = builds(4_500_000, &IndexKind::AUTO_COMPACT).await;
+    assert_eq!(too_large, [(0, dense.clone())]);
+    assert_eq!(builds(4_500_000, &dense).await, []);
+    assert_eq!(builds(4_500_000, &derived).await, []);
+    assert_eq!(builds(6_000_000, &derived).await, [(0, dense)]);
 }
 
 #[tokio::test]

@@ -333,8 +333,6 @@ pub(crate) fn search() -> impl Strategy<Value = NodeSearch> {
             ef: ef.map(|ef| ef as usize),
             nprobe: ef.map(|ef| ef as usize / 4),
             recall: exact.then_some(drop_ratio_search),
-            graph_effort: exact.then_some(1.0 - drop_ratio_search),
-            ivf_effort: ef.map(|_| 0.5),
             max_sim: holdfast_segment::MaxSimParams {
                 ann_ratio: exact.then_some(drop_ratio_search),
                 candidates: ef.map(|ef| ef as usize / 2),
@@ -343,7 +341,6 @@ pub(crate) fn search() -> impl Strategy<Value = NodeSearch> {
             exact,
             visits_all: !exact,
             is_part: exact,
-            is_repeatable: exact,
             scoring,
             minhash: exact.then_some(holdfast_types::MinHashParams {
                 element_bits: 16,

@@ -118,7 +118,6 @@ impl Rows {
             target: recall.map(|recall| RecallTarget::new(recall, 10)),
             allow,
             within: &DistanceRange::ALL,
-            bound: f32::INFINITY,
             only_estimates: false,
             only_beam: false,
             read_ahead: None,
