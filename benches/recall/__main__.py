@@ -31,7 +31,7 @@ from parts import DEFAULT_TARGET, PARTS, Results  # noqa: E402
 from progress import note  # noqa: E402
 from stored import Stored  # noqa: E402
 
-USUAL_PARTS = ["cost", "start", "change", "applications", "restart", "runs"]
+USUAL_PARTS = ["cost", "start", "change", "applications", "restart"]
 
 
 def names(text: str) -> list[str]:
