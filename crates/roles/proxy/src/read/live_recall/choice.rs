@@ -212,9 +212,9 @@ mod tests {
         samples(3_000..10_000);
         assert!((120..180).contains(&samples(10_000..40_000)));
         (0..100).for_each(|_| chooser.note_cost(CLASS, 30.0));
-        assert!((10..30).contains(&samples(40_000..70_000)));
+        assert!((150..250).contains(&samples(40_000..340_000)));
         chooser.restart(CLASS);
-        assert!((5..25).contains(&samples(70_000..73_000)));
+        assert!((6..30).contains(&samples(340_000..343_000)));
     }
 
     #[test]
