@@ -170,6 +170,7 @@ impl Node<'_> {
                 let rows = 20 * ROWS as usize;
                 let mut own = segment.candidates(spec, rows, &bounds, &|_| (), self.cancel)?;
                 self.add_noise(&mut own);
+                spec.explain.iter().for_each(|it| it.add(own.work));
                 if has_bounds {
                     bounds.add_candidates(&own);
                 }
