@@ -175,14 +175,12 @@ async fn nearest(
             &groups,
             spec.filter.as_deref(),
         )));
-        if group_by.strict {
-            // The filter may pass other groups too, and a segment must not fill those instead.
-            members.top_k = groups.len();
-            members.group_by = Some(GroupBy {
-                only: Some(Arc::new(groups)),
-                ..group_by.clone()
-            });
-        }
+        // The filter may pass other groups too, and a segment must not fill those instead.
+        members.top_k = groups.len();
+        members.group_by = Some(GroupBy {
+            only: Some(Arc::new(groups)),
+            ..group_by.clone()
+        });
         let found = view.search(proxy, Arc::new(members), ignore_growing);
         lists.append(&mut found.await?);
     }
