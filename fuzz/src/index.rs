@@ -7,7 +7,7 @@ use holdfast_index::{
     AllowedRows, BitSet, BuildProgress, Cancel, DistanceRange, HnswIndex, HnswParams, IvfIndex,
     IvfParams, IvfSearch, QueryVector, ReadError, RecallTarget, ScalarIndex, ScalarIndexKind,
     SparseIndex, SparseRows, SparseScoring, SparseValues, VectorData, build_hnsw, build_ivf,
-    build_scalar, build_sparse, exact_distances, lay_out_fast,
+    build_scalar, build_sparse, exact_distances, lay_out_derived_and_calibrate, lay_out_fast,
 };
 use holdfast_types::{Metric, Value};
 
@@ -30,8 +30,8 @@ fn dense() -> VectorData<'static> {
     }
 }
 
-/// Two indexes, each in both layouts.
-static HNSW: LazyLock<[Vec<u8>; 4]> = LazyLock::new(|| {
+/// Two indexes in the compact and the fast layout, and one in the derived layout.
+static HNSW: LazyLock<[Vec<u8>; 5]> = LazyLock::new(|| {
     let one_thread = rayon::ThreadPoolBuilder::new()
         .num_threads(1)
         .build()
@@ -53,7 +53,9 @@ static HNSW: LazyLock<[Vec<u8>; 4]> = LazyLock::new(|| {
     let some = build(Metric::Cosine, Some(&spread));
     let fast_all = fast(&all);
     let fast_some = fast(&some);
-    [all, some, fast_all, fast_some]
+    let derived = lay_out_derived_and_calibrate(all.clone(), &dense(), &Cancel::new());
+    let derived = derived.expect("the layout can be made");
+    [all, some, fast_all, fast_some, derived]
 });
 
 /// Opens and searches a graph.
@@ -61,7 +63,11 @@ pub fn hnsw(input: &[u8]) {
     let Some((&which, input)) = input.split_first() else {
         return;
     };
-    let bytes = edits::file(&HNSW[usize::from(which & 3)], input, checksums::index);
+    let bytes = edits::file(
+        &HNSW[usize::from(which) % HNSW.len()],
+        input,
+        checksums::index,
+    );
     let Ok(index) = HnswIndex::open(bytes.into()) else {
         return;
     };

@@ -116,17 +116,17 @@ def test_a_repeated_query_with_a_fixed_effort_is_measured_once(server, client, n
 
 def test_the_effort_of_a_collection_widens_all_searches_that_fix_none(client, graph):
     def efforts_and_distances():
-        works = [work(client, graph, OWN[:20], **params) for params in ({"recall": 0.7}, {"ef": 20})]
+        works = [work(client, graph, OWN[:20], **params) for params in ({"recall": 0.97}, {"ef": 20})]
         return [(it["effort"], it["distances"]) for it in works]
 
     (effort, distances), fixed = efforts_and_distances()
     assert (effort, fixed[0]) == (1, None)
-    same_target = [hits.ids for hits in search(client, graph, OWN[:20], recall=0.9)]
+    same_target = [hits.ids for hits in search(client, graph, OWN[:20], recall=0.99)]
     client.alter_collection_properties(graph, {"search.effort": 2})
     try:
         (effort, wider), still_fixed = efforts_and_distances()
         assert (effort, still_fixed) == (2, fixed) and wider > distances
-        assert [hits.ids for hits in search(client, graph, OWN[:20], recall=0.7)] == same_target
+        assert [hits.ids for hits in search(client, graph, OWN[:20], recall=0.97)] == same_target
     finally:
         client.drop_collection_properties(graph, ["search.effort"])
 

@@ -1,4 +1,4 @@
-//! Tests of the fast layout, with the exact search as the oracle.
+//! Tests of the layouts with blocks, with the exact search as the oracle.
 
 use std::ops::Bound;
 
@@ -476,6 +476,31 @@ fn invalid_numbers_with_correct_checksums_are_refused() {
     assert_eq!(set(tag::META, meta::CODED, 0), "meta");
     let shorter = damage::forge(&good, Kind::Hnsw, tag::BLOCKS, |b| b.truncate(b.len() - 4));
     assert_eq!(HnswIndex::open(shorter).unwrap_err().section, "blocks");
+}
+
+#[test]
+fn invalid_back_links_with_correct_checksums_are_refused() {
+    let rows = clustered(&mut StdRng::seed_from_u64(47), 200, 4, 0.0);
+    let data = &VectorData::F32 {
+        dim: 4,
+        data: &rows,
+    };
+    let cancel = &Cancel::new();
+    let compact = build_hnsw(data, None, Metric::Ip, HnswParams::nearest(4, 32), cancel).unwrap();
+    let good = with_back_links(&compact.into(), data, cancel);
+    let good = good.unwrap().unwrap();
+    let layout = HnswIndex::open(good.clone().into()).unwrap().layout();
+    assert_eq!(layout, HnswLayout::Derived);
+    for (tag, at, value, section) in [
+        (tag::BACK_LINKS, 0, 200_u32, "back links"),
+        (tag::BACK_LINK_OFFSETS, 1, 50_000, "back link offsets"),
+        (tag::META, meta::QUERY_LENGTH, 0, "meta"),
+    ] {
+        let bad = damage::forge(&good, Kind::Hnsw, tag, |bytes| {
+            bytes[at * 4..][..4].copy_from_slice(&value.to_le_bytes());
+        });
+        assert_eq!(HnswIndex::open(bad).unwrap_err().section, section);
+    }
 }
 
 /// However its blocks are corrupted, a file is either refused or safe to search.
