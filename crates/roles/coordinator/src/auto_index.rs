@@ -21,7 +21,7 @@ use holdfast_storage::{Manifest, SegmentEntry};
 use holdfast_types::{CollectionId, Failure, IndexId, SegmentId};
 
 use self::{
-    blocks::{Grants, Wish},
+    blocks::{Grants, Request},
     plan::{Demand, Demands, File, Tier},
 };
 use crate::{CoordinatorService, index_jobs, properties, refinement};
@@ -98,7 +98,7 @@ struct Choice {
     /// Whether the segment has a graph that a refinement would replace.
     may_be_denser: bool,
     /// The blocks of the segment's graph. `None` if it has none, and a refinement would build none.
-    blocks: Option<Wish>,
+    blocks: Option<Request>,
     file: File,
     tier: Tier,
 }
@@ -211,10 +211,12 @@ impl CoordinatorService {
             .clone()
             .filter(|it| it.may_be_denser && is_refined(it));
         let mut kinds = HashMap::from_iter(denser.map(|it| (it.key(), IndexKind::AUTO_DENSE)));
-        let (keys, wishes): (Vec<_>, Vec<_>) = graphs
+        let (keys, requests): (Vec<_>, Vec<_>) = graphs
             .filter_map(|it| {
-                let wish = it.blocks.filter(|wish| wish.has_blocks || is_refined(it))?;
-                Some((it.key(), wish))
+                let request = it
+                    .blocks
+                    .filter(|request| request.has_blocks || is_refined(it))?;
+                Some((it.key(), request))
             })
             .unzip();
         let budgets = self.memory().budgets;
@@ -222,11 +224,11 @@ impl CoordinatorService {
             .auto_index
             .lock()
             .grants
-            .choose(meta.id, &wishes, budgets);
-        for ((key, wish), is_granted) in keys.into_iter().zip(wishes).zip(granted) {
-            if is_granted && !wish.has_blocks {
+            .choose(meta.id, &requests, budgets);
+        for ((key, request), is_granted) in keys.into_iter().zip(requests).zip(granted) {
+            if is_granted && !request.has_blocks {
                 kinds.insert(key, IndexKind::AUTO_DERIVED);
-            } else if wish.has_blocks && !is_granted {
+            } else if request.has_blocks && !is_granted {
                 kinds.insert(key, IndexKind::AUTO_DENSE);
             }
         }
@@ -421,7 +423,7 @@ impl CoordinatorService {
                     && layout == Some(GraphLayout::Compact)
                     && !is_too_large_for(HnswLayout::Derived)
                     && vectors >= refinement::ROWS_MIN;
-                let blocks = Wish {
+                let blocks = Request {
                     bytes: DerivedBytes::of(vectors as usize, dim).kept as u64 * copies,
                     has_blocks: layout == Some(GraphLayout::Derived),
                 };

@@ -15,7 +15,7 @@ const PERCENT_TO_KEEP: u64 = 40;
 
 /// A graph that has blocks, or should get them.
 #[derive(Clone, Copy)]
-pub(super) struct Wish {
+pub(super) struct Request {
     /// The size of the blocks, summed over all replicas.
     pub(super) bytes: u64,
     pub(super) has_blocks: bool,
@@ -26,31 +26,31 @@ pub(super) struct Wish {
 pub(super) struct Grants(HashMap<CollectionId, u64>);
 
 impl Grants {
-    /// Replaces the grant of a collection. Returns for each wish whether it is granted.
+    /// Replaces the grant of a collection. Returns for each request whether it is granted.
     pub(super) fn choose(
         &mut self,
         collection: CollectionId,
-        wishes: &[Wish],
+        requests: &[Request],
         budgets: u64,
     ) -> Vec<bool> {
         self.0.remove(&collection);
-        if wishes.is_empty() {
+        if requests.is_empty() {
             return Vec::new();
         }
         let others: u64 = self.0.values().sum();
-        let mut granted = vec![false; wishes.len()];
-        let mut order = Vec::from_iter(wishes.iter().zip(&mut granted));
-        order.sort_by_key(|(wish, _)| (!wish.has_blocks, wish.bytes));
+        let mut granted = vec![false; requests.len()];
+        let mut order = Vec::from_iter(requests.iter().zip(&mut granted));
+        order.sort_by_key(|(request, _)| (!request.has_blocks, request.bytes));
         let mut own = 0;
-        for (wish, is_granted) in order {
-            let percent = if wish.has_blocks {
+        for (request, is_granted) in order {
+            let percent = if request.has_blocks {
                 PERCENT_TO_KEEP
             } else {
                 PERCENT_TO_GAIN
             };
-            *is_granted = others + own + wish.bytes <= budgets / 100 * percent;
+            *is_granted = others + own + request.bytes <= budgets / 100 * percent;
             if *is_granted {
-                own += wish.bytes;
+                own += request.bytes;
             }
         }
         self.0.insert(collection, own);
@@ -69,10 +69,10 @@ mod tests {
     #[test]
     fn blocks_of_all_collections_share_a_part_of_the_budgets() {
         let mut grants = Grants::default();
-        let mut choose = |id, wishes: &[(u64, bool)]| {
-            let wish = |&(bytes, has_blocks): &(u64, bool)| Wish { bytes, has_blocks };
-            let wishes = Vec::from_iter(wishes.iter().map(wish));
-            grants.choose(CollectionId(id), &wishes, 1_000)
+        let mut choose = |id, requests: &[(u64, bool)]| {
+            let request = |&(bytes, has_blocks): &(u64, bool)| Request { bytes, has_blocks };
+            let requests = Vec::from_iter(requests.iter().map(request));
+            grants.choose(CollectionId(id), &requests, 1_000)
         };
         assert_eq!(choose(1, &[(250, false), (100, false)]), [false, true]);
         assert_eq!(choose(2, &[(250, false)]), [false]);

@@ -164,7 +164,7 @@ async fn a_large_graph_gets_denser_once_its_collection_is_searched_and_its_shard
     assert_eq!(w.later_builds(&one).await, [], "rows are on their way");
 }
 
-/// The budget is 16 GiB, and the blocks of a million rows take 1.2 GB.
+/// The budget is 16 GiB, and the blocks of a million rows take 1.1 GB.
 #[tokio::test]
 async fn refined_graphs_are_walked_by_blocks_only_while_those_fit() {
     let w = world(128).await;
@@ -177,7 +177,7 @@ async fn refined_graphs_are_walked_by_blocks_only_while_those_fit() {
     assert_eq!(too_large, [(0, dense.clone())]);
     assert_eq!(builds(4_500_000, &dense).await, []);
     assert_eq!(builds(4_500_000, &derived).await, []);
-    assert_eq!(builds(6_000_000, &derived).await, [(0, dense)]);
+    assert_eq!(builds(7_000_000, &derived).await, [(0, dense)]);
 }
 
 #[tokio::test]

@@ -26,7 +26,6 @@ use crate::{
     method::{BeamWidth, SearchShape, WIDTH_MAX},
     rows::{FloatRows, float_query},
     search::{Cancel, Cancelled, DistanceRange, Neighbor, SearchMethod},
-    sign_scan::SignCodes,
     vectors::VectorData,
 };
 
@@ -130,8 +129,7 @@ fn measure(
         steps: step_of(JUDGED)..=step_of(last_width),
         cancel,
     };
-    // The 1-bit codes for the exact answers are freed afterwards.
-    let scanned = index.clone().with_sign_codes(SignCodes::default());
+    let scanned = index.of_data_rows();
     let budget = NANOS_PER_ROW_AND_EF * index.len() as u64 * u64::from(index.ef_construction);
     let mut spent = 0;
     let mut traces = Vec::new();

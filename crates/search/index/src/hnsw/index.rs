@@ -258,6 +258,16 @@ impl HnswIndex {
         Self { signs, ..self }
     }
 
+    /// The same graph, whose hits are data rows. The 1-bit codes that its scans derive are its own, and
+    /// are freed with it.
+    pub(super) fn of_data_rows(&self) -> Self {
+        Self {
+            rows: None,
+            signs: SignCodes::default(),
+            ..self.clone()
+        }
+    }
+
     /// The metric that the index was built for.
     #[must_use]
     pub fn metric(&self) -> Metric {
