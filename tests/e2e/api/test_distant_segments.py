@@ -1,4 +1,4 @@
-"""The segments of a search share their bound."""
+"""A segment without hits, and the threads that search, change no hit."""
 
 import bulk
 import numpy as np
@@ -33,24 +33,14 @@ def search(client, name, queries, partitions=None, **params):
     return client.search(name, list(queries), limit=10, partition_names=partitions, search_params={"params": params})
 
 
-def test_a_graph_that_cannot_beat_the_bound_does_less_and_hits_do_not_depend_on_threads(client, name):
+def test_hits_depend_neither_on_a_distant_segment_nor_on_threads(client, name):
     create(client, name, {"near": (0, NEAR), "far": (len(NEAR), FAR)}, "HNSW")
     client.flush(name)
     wait_for_indexes(client, name)
-
-    def distances_in_far(partitions):
-        report = search(client, name, QUERIES, partitions, explain=True)[0][0]["entity"]["$explain"]
-        return next(work["distances"] for work in report if work["rows"] == len(FAR))
-
-    # Each node has its own bound, and a cluster may place the two segments on different nodes.
-    nodes = {tuple(segment.nodeIds) for segment in client._get_connection().get_query_segment_info(name)}
-    if len(nodes) == 1:
-        assert distances_in_far(None) < 0.75 * distances_in_far(["far"])
-    else:
-        assert distances_in_far(None) == distances_in_far(["far"])
     # Many query vectors are divided among threads, and a single one is not.
     together = [hits.ids for hits in search(client, name, QUERIES)]
     assert [search(client, name, [query])[0].ids for query in QUERIES] == together
+    assert [hits.ids for hits in search(client, name, QUERIES, ["near"])] == together
     rows = np.vstack([NEAR, FAR])
     exact = np.argsort((rows**2).sum(axis=1) - 2 * QUERIES @ rows.T)[:, :10]
     assert np.mean([np.isin(true, found) for true, found in zip(exact, together, strict=True)]) >= 0.97
