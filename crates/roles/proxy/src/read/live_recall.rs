@@ -46,9 +46,9 @@ struct Class {
 /// What one proxy has measured.
 pub(crate) struct LiveRecall {
     chooser: Chooser,
-    /// One permit for each query that is being repeated.
+    /// Limits the queries that are repeated at the same time. Each holds one permit.
     room: Arc<Semaphore>,
-    /// Only the tasks in the background use these.
+    /// The samples of each class. Only tasks in the background take this lock.
     samples: Mutex<HashMap<Class, Samples>>,
 }
 

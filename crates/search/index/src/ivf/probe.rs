@@ -190,7 +190,7 @@ pub(super) struct Scanned {
     /// The lower bound of the row's distance.
     pub(super) start: f32,
     pub(super) end: f32,
-    /// The same as `end`, in the unit of estimates.
+    /// The upper bound of the row's distance, in the unit of estimates.
     pub(super) end_of_estimate: f32,
 }
 

@@ -33,7 +33,7 @@ const SAMPLED: u32 = 1;
 
 /// A query that is to be sampled.
 pub(super) struct Choice {
-    /// Its position in its search.
+    /// The query's position among those of its search.
     pub(super) at: usize,
     /// The number of different queries that it stands for.
     pub(super) weight: f32,
