@@ -55,6 +55,7 @@ def test_the_parameters_of_a_search_are_applied_or_refused(client, line):
         ({"param": {"radius": 9}}, 'mean "params"'),
         ({"filter": "id > 5"}, "filter: it has no effect"),
         ({"outputFields": ["colour"]}, "outputFields: it has no effect"),
+        ({"guarantee_timestamp": 1 << 58}, "guarantee_timestamp: pass it to the call itself"),
         ({"topk": 2}, "topk: given twice"),
         ({"limit": 2}, "limit: it is 2"),
         ({"group_size": 2}, "group_size: it needs group_by_field"),

@@ -1,6 +1,7 @@
 """`holdfast copy` between two Holdfast servers. `copy_drill.py` has Milvus and milvus-lite as sources."""
 
 import json
+import signal
 import subprocess
 from contextlib import closing
 
@@ -184,6 +185,27 @@ def test_an_update_undoes_the_writes_of_others_only_on_request(client, name, tar
     target.client.drop_collection_properties(name, ["copy.written_until"])
     assert "is not known" in run_holdfast(*update).stderr
     assert 9 in [row["id"] for row in rows(target.client, name)]
+
+
+@pytest.mark.parametrize("written_to", ["source", "target"])
+def test_an_update_asks_if_the_target_was_written_to_during_the_copy(client, name, target, written_to):
+    create_small(client, name)
+    client.insert(name, small(range(1, 4001)))
+    writer = {"source": client, "target": target.client}[written_to]
+
+    def has_rows() -> bool:
+        return target.client.has_collection(name) and target.client.get_collection_stats(name)["row_count"] > 0
+
+    with subprocess.Popen([find_binary(), *target.command("--collection", name)]) as process:
+        wait_until("the first rows are copied", has_rows, timeout=120)
+        process.send_signal(signal.SIGSTOP)
+        writer.insert(name, small([0]))
+        process.send_signal(signal.SIGCONT)
+    assert process.returncode == 1
+
+    update = run_holdfast(*target.command("--collection", name, "--update"))
+    assert update.returncode == (written_to == "target"), update.stderr
+    assert target.client.get(name, ids=[0], consistency_level="Strong")
 
 
 def test_other_values_and_leftovers_are_named(client, name, new_name, target):

@@ -63,9 +63,16 @@ impl Grant {
             return self.binding;
         }
         let Ok(database) = catalog.database(&self.database) else {
-            return self.binding;
+            return if self.predates_binding {
+                Binding::Database(LastingId::NOTHING)
+            } else {
+                self.binding
+            };
         };
         match catalog.find(database.id, &self.object_name) {
+            None if self.predates_binding && self.object_name != ANY => {
+                Binding::Collection(LastingId::NOTHING)
+            }
             None => Binding::Database(database.lasting_id()),
             Some(meta) if meta.name == self.object_name => Binding::Collection(meta.lasting_id()),
             // A grant on an alias allows nothing, also once a collection has the alias's name.
@@ -108,6 +115,7 @@ pub(crate) fn bound(grants: &[Grant], catalog: &CatalogSnapshot) -> Vec<Grant> {
         seen.insert(Grant {
             grantor: String::new(),
             asked_name: String::new(),
+            predates_binding: false,
             ..grant.clone()
         })
     };
@@ -123,4 +131,36 @@ pub(crate) fn in_effect(grants: &[Grant], catalog: Option<&CatalogSnapshot>) -> 
     let mut grants = bound(grants, catalog);
     grants.retain(|grant| !grant.is_dormant(catalog));
     grants
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_meta::MemoryStore;
+    use holdfast_types::Timestamp;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_grant_that_predates_binding_does_not_wait_for_its_names() {
+        let catalog = Catalog::open(Arc::new(MemoryStore::new()), Timestamp(1))
+            .await
+            .unwrap();
+        let stays = |predates_binding, database: &str, object: &str| {
+            let grant = Grant {
+                privilege: "Search".to_owned(),
+                object_type: ObjectType::Collection,
+                object_name: object.to_owned(),
+                database: database.to_owned(),
+                predates_binding,
+                ..Grant::default()
+            };
+            !in_effect(&[grant], Some(&catalog.snapshot())).is_empty()
+        };
+        for (database, object) in [("default", "gone"), ("gone", "c"), ("gone", ANY)] {
+            assert!(stays(false, database, object), "{database}.{object}");
+            assert!(!stays(true, database, object), "{database}.{object}");
+        }
+        assert!(stays(true, "default", ANY));
+        assert!(stays(true, ANY, "gone"));
+    }
 }

@@ -251,6 +251,7 @@ fn grant_to_wire(grant: &Grant) -> pb::Grant {
         grantor,
         binding,
         asked_name,
+        predates_binding,
     } = grant;
     let (bound_database, bound_collection) = match binding {
         Binding::Unbound => (0, 0),
@@ -271,6 +272,7 @@ fn grant_to_wire(grant: &Grant) -> pb::Grant {
         bound_database,
         bound_collection,
         asked_name: asked_name.clone(),
+        may_wait: !predates_binding,
     }
 }
 
@@ -284,6 +286,7 @@ fn grant_from_wire(wire: pb::Grant) -> Result<Grant, String> {
         bound_database,
         bound_collection,
         asked_name,
+        may_wait,
     } = wire;
     let binding = match (bound_database, bound_collection) {
         (0, 0) => Binding::Unbound,
@@ -306,6 +309,7 @@ fn grant_from_wire(wire: pb::Grant) -> Result<Grant, String> {
         grantor,
         binding,
         asked_name,
+        predates_binding: !may_wait,
     })
 }
 
@@ -364,6 +368,7 @@ mod tests {
                 object_name: "c".to_owned(),
                 database: "default".to_owned(),
                 grantor: "root".to_owned(),
+                predates_binding: true,
                 ..Grant::default()
             }],
             dropped: Vec::new(),

@@ -140,6 +140,9 @@ pub struct Grant {
     /// The name in the request, if the grant applies to `*` instead: the v1 grant API ignores the name
     /// of a global object. A revoke may use it.
     pub asked_name: String,
+    /// Whether the grant was stored by a release that bound no grants. It may have outlived its
+    /// collection, so it does not wait for another one of that name.
+    pub predates_binding: bool,
 }
 
 impl Grant {
@@ -154,6 +157,7 @@ impl Grant {
             grantor: _,
             binding: _,
             asked_name: _,
+            predates_binding: _,
         } = self;
         *privilege == other.privilege
             && *object_type == other.object_type

@@ -32,6 +32,11 @@ pub enum Guarantee {
     Exactly(Timestamp),
 }
 
+impl Guarantee {
+    /// Any state, however old. An owner answers with what it has applied, without asking the log-nodes.
+    pub const ANY: Self = Self::AtLeast(Timestamp(1));
+}
+
 /// The log position and manifest versions at which one shard can be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShardPoint {

@@ -6,7 +6,7 @@
 use std::{fmt, time::Duration};
 
 use anyhow::{Context, ensure};
-use holdfast_client::namespaces;
+use holdfast_client::{namespaces, writes};
 use holdfast_proto::{
     kv,
     milvus::milvus::{DescribeCollectionResponse, DescribeDatabaseRequest},
@@ -22,7 +22,7 @@ use crate::{
     compare,
     databases::Options,
     definitions::{self, Definition},
-    foreign_writes::{self, ForeignWrites},
+    foreign_writes,
     loading::{self, Released},
     namespaces::Namespaces,
     pages::{Pages, Part, Rows},
@@ -87,10 +87,7 @@ pub(crate) async fn copy(
         Some(_) => was_released.clone(),
         None => Released::of(target, &definition).await?,
     };
-    let mut records_end = false;
     if checkpoint.is_some() || options.update {
-        // Finishing a copy leaves the writes of others in it, and a later update must still ask.
-        records_end = is_new || options.update || !ForeignWrites::to(target).await?.are_possible();
         foreign_writes::begin_own(target).await?;
     }
     let mut steps = Steps {
@@ -98,7 +95,6 @@ pub(crate) async fn copy(
         target,
         definition: &definition,
         fields: &fields,
-        records_end,
         report,
         show,
     };
@@ -111,7 +107,7 @@ pub(crate) async fn copy(
             steps.report.notes.push(format!("it stays loaded: {error}"));
         }
     }
-    copied.and(steps.end_own_writes().await)
+    copied
 }
 
 /// Finds the rows of an earlier copy that an update would change.
@@ -132,7 +128,6 @@ pub(crate) async fn differences(
         target,
         definition: &definition,
         fields: &definition.fields(&existing.schema.unwrap_or_default())?,
-        records_end: false,
         report: &mut report,
         show,
     };
@@ -201,8 +196,6 @@ struct Steps<'a> {
     target: Collection<'a>,
     definition: &'a Definition,
     fields: &'a [String],
-    /// Whether the end of this run's writes is still to be recorded.
-    records_end: bool,
     report: &'a mut CollectionReport,
     show: &'a mut dyn FnMut(&str),
 }
@@ -230,10 +223,12 @@ impl<'a> Steps<'a> {
                 .keep_meaning_of_filters(self.source, parts.first(), target, &mut self.report.notes)
                 .await?;
         }
+        // The sum of the hashes of the rows that this run has written, or has found to be equal.
+        let mut own_hash = None;
         if let Some(checkpoint) = checkpoint {
             let models = checkpoint.models.clone().filter(|it| !it.is_empty());
             self.check_models(models.as_deref(), options).await?;
-            self.copy_rows(&parts, checkpoint).await?;
+            own_hash = Some(self.copy_rows(&parts, checkpoint).await?);
             self.check_models(models.as_deref(), options).await?;
         }
         (self.show)("loading the copy");
@@ -242,8 +237,12 @@ impl<'a> Steps<'a> {
         if updates {
             let updated = self.compare(&parts, true).await?;
             self.report.count_update(&updated);
+            own_hash = Some(updated.source_hash);
         }
-        self.end_own_writes().await?;
+        let written_until = match own_hash {
+            Some(_) => writes::now(target).await?.ok(),
+            None => None,
+        };
         if is_unfinished || updates {
             definition.finish(target, &mut self.report.notes).await?;
         } else {
@@ -260,6 +259,12 @@ impl<'a> Steps<'a> {
         found.source_count = source_count;
         found.target_count = count_all(target, definition.namespaces.is_some()).await?;
         let found = self.report.comparison.insert(found);
+        // Any other rows may be those of a write that arrived while this run was writing.
+        if let Some(time) = written_until
+            && (found.agrees() || own_hash == Some(found.target_hash))
+        {
+            foreign_writes::end_own(target, time).await?;
+        }
         // Among rows that share a key, Milvus does not always return the same one.
         let duplicates = if found.duplicates.rows > 0 && found.changed.rows > 0 {
             ". It also has keys with several rows, and may return another one each time: upsert the right rows there"
@@ -273,14 +278,6 @@ impl<'a> Steps<'a> {
             found.target_count,
             found.equal
         );
-        Ok(())
-    }
-
-    /// Makes all later writes count as those of others, also the ones during the verification.
-    async fn end_own_writes(&mut self) -> anyhow::Result<()> {
-        if std::mem::take(&mut self.records_end) {
-            foreign_writes::end_own(self.target).await?;
-        }
         Ok(())
     }
 
@@ -357,8 +354,13 @@ impl<'a> Steps<'a> {
         count(self.source, Part::Partition("")).await.map(Some)
     }
 
-    /// Inserts the rows after a checkpoint.
-    async fn copy_rows(&mut self, parts: &[String], mut reached: Checkpoint) -> anyhow::Result<()> {
+    /// Inserts the rows after a checkpoint. Returns the sum of their hashes.
+    async fn copy_rows(
+        &mut self,
+        parts: &[String],
+        mut reached: Checkpoint,
+    ) -> anyhow::Result<u64> {
+        let mut hash = 0_u64;
         let definition = self.definition;
         let total = self.expected_rows().await?;
         let mut save_at = Instant::now();
@@ -389,6 +391,7 @@ impl<'a> Steps<'a> {
                     continue;
                 }
                 self.report.written += page.rows as u64;
+                hash = hash.wrapping_add(page.hash());
                 reached.rows += page.rows as u64 + hidden;
                 reached.after = page.last().cloned();
                 if !hides_keys && Instant::now() >= save_at {
@@ -397,7 +400,7 @@ impl<'a> Steps<'a> {
                 }
             }
         }
-        Ok(())
+        Ok(hash)
     }
 
     /// Whether the target database may be encrypted. Checkpoints must then name no primary key,

@@ -25,10 +25,12 @@ pub(crate) async fn partition(
         let mut changed = Vec::new();
         let mut equal = 0_u64;
         let mut hash = 0_u64;
+        let mut target_hash = 0_u64;
         let mut reached = after.clone();
         loop {
             let copy = copies.read(reached.as_ref(), page.last()).await?;
             reached = copy.last().cloned();
+            target_hash = target_hash.wrapping_add(copy.hash());
             let mut extra = Vec::new();
             for (key, actual) in copy.hashes {
                 match expected.remove(&key) {
@@ -76,6 +78,8 @@ pub(crate) async fn partition(
         found.changed.add(changed);
         found.equal += equal;
         found.hash = found.hash.wrapping_add(hash);
+        found.source_hash = found.source_hash.wrapping_add(page.hash());
+        found.target_hash = found.target_hash.wrapping_add(target_hash);
         show(page.rows as u64 + hidden);
         match page.last() {
             Some(last) => after = Some(last.clone()),

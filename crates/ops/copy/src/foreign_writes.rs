@@ -24,7 +24,7 @@ impl ForeignWrites {
         let Some(since) = kv::get(&properties, WRITTEN_UNTIL).and_then(Timestamp::from_digits)
         else {
             return Ok(Self::Unknown(
-                "the last run has not recorded its end".to_owned(),
+                "the last run was interrupted, or found rows that it had not written".to_owned(),
             ));
         };
         Ok(match writes::find_after(copy, since).await? {
@@ -58,10 +58,7 @@ pub(crate) async fn begin_own(copy: Collection<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Records that all later writes are foreign, unless the target has no change stream to show them.
-pub(crate) async fn end_own(copy: Collection<'_>) -> anyhow::Result<()> {
-    if let Ok(now) = writes::now(copy).await? {
-        definitions::set_property(copy, WRITTEN_UNTIL, &now.to_string()).await?;
-    }
-    Ok(())
+/// Records that the copy had only this command's rows at `time`, so that only later writes are foreign.
+pub(crate) async fn end_own(copy: Collection<'_>, time: Timestamp) -> anyhow::Result<()> {
+    definitions::set_property(copy, WRITTEN_UNTIL, &time.to_string()).await
 }

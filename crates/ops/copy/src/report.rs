@@ -77,6 +77,12 @@ pub(crate) struct Comparison {
     pub(crate) equal: u64,
     #[serde(serialize_with = "hexadecimal")]
     pub(crate) hash: u64,
+    /// The sum of the hashes of all rows that were read in the source.
+    #[serde(skip)]
+    pub(crate) source_hash: u64,
+    /// The sum of the hashes of all rows that were read in the target.
+    #[serde(skip)]
+    pub(crate) target_hash: u64,
     pub(crate) missing: Keys,
     pub(crate) changed: Keys,
     pub(crate) extra: Keys,

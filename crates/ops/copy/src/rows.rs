@@ -108,6 +108,13 @@ impl Page {
         })
     }
 
+    /// The sum of the hashes of the rows.
+    pub(crate) fn hash(&self) -> u64 {
+        self.hashes
+            .values()
+            .fold(0, |sum, it| sum.wrapping_add(*it))
+    }
+
     /// The highest key.
     #[must_use]
     pub fn last(&self) -> Option<&Key> {

@@ -90,7 +90,9 @@ impl Access {
         for _ in 0..ATTEMPTS_MAX {
             let (mut changed, version) = self.read_role(role).await?;
             // A bound grant with these names may be for a collection that has just been dropped.
-            let is_repeated = |it: &Grant| it.binding == Binding::Unbound && it.is_same(grant);
+            let is_repeated = |it: &Grant| {
+                it.binding == Binding::Unbound && !it.predates_binding && it.is_same(grant)
+            };
             if changed.grants.iter().any(is_repeated) {
                 return Ok(());
             }

@@ -334,6 +334,7 @@ pub(super) fn to_wire(role: &str, grant: &Grant) -> GrantEntity {
         grantor,
         binding: _,
         asked_name: _,
+        predates_binding: _,
     } = grant;
     GrantEntity {
         role: Some(RoleEntity {

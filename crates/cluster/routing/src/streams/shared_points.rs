@@ -51,9 +51,6 @@ const STALE_MAX: Duration = Duration::from_millis(4_500);
 /// The points of a collection that is not read are forgotten after one or two of these periods.
 const SWEEP_EVERY: Duration = Duration::from_secs(600);
 
-/// The guarantee that an owner meets with what it has applied, without asking the log-nodes.
-const APPLIED: Guarantee = Guarantee::AtLeast(Timestamp(1));
-
 type Answer = Shared<BoxFuture<'static, Result<ReadPoint, Failure>>>;
 
 /// The recent requests for read points, by collection.
@@ -217,7 +214,7 @@ impl StreamRouter {
         collection: CollectionId,
         recent: ReadPoint,
     ) -> Result<ReadPoint, Failure> {
-        let answer = self.gathered_request(collection, APPLIED);
+        let answer = self.gathered_request(collection, Guarantee::ANY);
         let applied = match timeout(OVERDUE_AFTER, answer).await {
             Ok(Ok(applied)) => Some(applied).filter(|it| it.ts >= recent.ts),
             Ok(Err(failure)) if !Idempotency::NoSideEffects.allows_retry(&failure) => {
@@ -236,7 +233,7 @@ impl StreamRouter {
     }
 
     /// Joins the request that has not been sent yet, or starts a new request. `guarantee` is
-    /// `Strong` or [`APPLIED`].
+    /// `Strong` or [`Guarantee::ANY`].
     fn gathered_request(
         self: &Arc<Self>,
         collection: CollectionId,

@@ -73,7 +73,7 @@ pub(super) async fn check_ticket(
     meta: &CollectionMeta,
     ticket: Ticket,
 ) -> Result<Timestamp, Failure> {
-    let recent = read_point(proxy, meta, Guarantee::AtLeast(Timestamp(1))).await?;
+    let recent = read_point(proxy, meta, Guarantee::ANY).await?;
     let present = present(proxy, meta, recent.ts);
     let gate = &proxy.admission.gate;
     gate.check_ticket(caller.principal(), meta.id, ticket, present)

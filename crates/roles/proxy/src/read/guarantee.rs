@@ -125,7 +125,7 @@ fn guarantee_at(
     match level {
         level::STRONG => Ok(Guarantee::Strong),
         level::BOUNDED => Ok(Guarantee::AtLeast(bounded.max(Timestamp(timestamp)))),
-        level::EVENTUALLY => Ok(Guarantee::AtLeast(Timestamp(1))),
+        level::EVENTUALLY => Ok(Guarantee::ANY),
         level::SESSION | 4 => Ok(Guarantee::AtLeast(Timestamp(timestamp))),
         other => Err(Failure::invalid(format!(
             "consistency_level: {other} is not in 0..=4"

@@ -266,6 +266,7 @@ fn batch_size(meta: &CollectionMeta, params: &Params) -> Result<Option<i64>, Fai
 
 fn iterator(params: &Params, is_iterator: bool) -> Result<Option<IteratorState>, Failure> {
     if !is_iterator || !is_on(params, "search_iter_v2")? {
+        refuse_any(params, &[keys::GUARANTEE_TIMESTAMP], keys::FOR_THE_CALL)?;
         let problem = "it needs both iterator and search_iter_v2";
         return refuse_any(params, keys::OF_SEARCH_ITERATORS, problem).map(|()| None);
     }

@@ -10,6 +10,9 @@ type Keys = &'static [&'static str];
 
 /// The key of a nested JSON object with more parameters.
 pub(super) const NESTED: &str = "params";
+/// An argument of the call, which only the search iterator of the Node.js SDK sends as a parameter.
+pub(super) const GUARANTEE_TIMESTAMP: &str = "guarantee_timestamp";
+pub(super) const FOR_THE_CALL: &str = "pass it to the call itself";
 
 const OF_ALL_READS: Keys = &[
     NESTED,
@@ -90,11 +93,12 @@ const ARGUMENTS: Misplaced = (
         "partition_names",
         "namespace",
         "consistency_level",
+        GUARANTEE_TIMESTAMP,
         "search_params",
         "ranker",
         "highlighter",
     ],
-    "pass it to the call itself",
+    FOR_THE_CALL,
 );
 const ORDER: Misplaced = (&["order_by"], "write order_by_fields");
 const GROUPS: Misplaced = (&["group_by", "grouping_field"], "write group_by_fields");
@@ -121,6 +125,7 @@ impl Place {
             OF_GROUPS,
             OF_ONE_FIELD,
             OF_SEARCH_ITERATORS,
+            &[GUARANTEE_TIMESTAMP],
             OF_FIELD,
             OF_EFFORT,
         ],
@@ -256,7 +261,10 @@ pub(super) fn is_unset(key: &str, value: &str) -> bool {
     matches!(
         (key, value.trim()),
         (_, "" | "false" | "False" | "[]" | "{}")
-            | ("offset" | "collection_id" | "level", "0")
+            | (
+                "offset" | "collection_id" | "level" | GUARANTEE_TIMESTAMP,
+                "0"
+            )
             | ("round_decimal", "-1")
             | ("group_size", "0" | "1")
             | ("rank_group_scorer", "max")
