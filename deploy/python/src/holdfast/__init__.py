@@ -5,11 +5,13 @@ from holdfast.arrays import insert, upsert
 from holdfast.binary import path_of_binary
 from holdfast.errors import AdminError, IncompleteError, WriteError
 from holdfast.milvus_lite import replace_milvus_lite
+from holdfast.searches import Hits, search
 from holdfast.server import Server, ServerError
 
 __all__ = [
     "Admin",
     "AdminError",
+    "Hits",
     "IncompleteError",
     "Server",
     "ServerError",
@@ -17,5 +19,6 @@ __all__ = [
     "insert",
     "path_of_binary",
     "replace_milvus_lite",
+    "search",
     "upsert",
 ]

@@ -154,22 +154,31 @@ def _add_vectors(column: Any, field: dict[str, Any], matrix: Any) -> None:
     width = dim // 8 if kind == "BINARY_VECTOR" else dim
     if matrix.shape[1:] != (width,):
         raise ValueError(f"a vector of {name} needs {width} elements, and these have the shape {matrix.shape[1:]}")
-    if matrix.dtype.name != ELEMENTS[kind]:
-        if matrix.dtype.kind not in "biuf" and matrix.dtype.name != "bfloat16":
-            raise ValueError(f"the vectors of {name} need numbers, and these have {matrix.dtype}")
-        if "FLOAT" in kind:
-            # The server rounds 32-bit floats to the type of the field.
-            kind = "FLOAT_VECTOR"
-        elif (matrix.astype(ELEMENTS[kind]) != matrix).any():
-            raise ValueError(f"the vectors of {name} have numbers that are not {ELEMENTS[kind]}")
-    data = matrix.astype(ELEMENTS[kind], copy=False).tobytes()
+    kind, matrix = as_elements(kind, matrix, f"the vectors of {name}")
+    data = matrix.tobytes()
     column.type, column.vectors.dim = DataType[kind], dim
     if kind == "FLOAT_VECTOR":
         # In protobuf, a list of floats is the tag of its field, its length in bytes, and those bytes.
-        column.vectors.float_vector.ParseFromString(b"\x0a" + _varint(len(data)) + data)
+        column.vectors.float_vector.ParseFromString(b"\x0a" + varint(len(data)) + data)
     else:
         setattr(column.vectors, kind.lower(), data)
 
 
-def _varint(number: int) -> bytes:
-    return bytes([number]) if number < 0x80 else bytes([number & 0x7F | 0x80]) + _varint(number >> 7)
+def as_elements(kind: str, matrix: Any, subject: str) -> tuple[str, Any]:
+    """Convert vectors for a field of this type. Return the type as which they are sent, and the converted matrix."""
+    if matrix.dtype == "float32" and kind == "FLOAT_VECTOR":
+        return kind, matrix
+    if matrix.dtype.name != ELEMENTS[kind]:
+        if matrix.dtype.kind not in "biuf" and matrix.dtype.name != "bfloat16":
+            raise ValueError(f"{subject} need numbers, and these have {matrix.dtype}")
+        if "FLOAT" in kind:
+            # The server rounds 32-bit floats to the type of the field.
+            kind = "FLOAT_VECTOR"
+        elif (matrix.astype(ELEMENTS[kind]) != matrix).any():
+            raise ValueError(f"{subject} have numbers that are not {ELEMENTS[kind]}")
+    return kind, matrix.astype(ELEMENTS[kind], copy=False)
+
+
+def varint(number: int) -> bytes:
+    """Encode a length as protobuf does."""
+    return bytes([number]) if number < 0x80 else bytes([number & 0x7F | 0x80]) + varint(number >> 7)
