@@ -47,9 +47,8 @@ const STEP: f32 = std::f32::consts::LN_2 / 3.0;
 const SCAN_STEP: f32 = 96.0;
 /// The approximate gain in confidence per unit of the logarithm of the search width.
 const CONFIDENCE_PER_WIDTH: f32 = 0.7;
-/// The part of [`CONFIDENCE_PER_WIDTH`] that is granted for the width alone. It stabilizes the
-/// confidence when there are few hits.
-const WIDTH_WEIGHT: f32 = 0.25;
+/// The approximate gain in the logarithm of the coverage per unit of that of the search width.
+const COVERAGE_PER_WIDTH: f32 = 0.45;
 /// The approximate extra confidence that lowers the miss rate by a factor of e.
 const CONFIDENCE_PER_MISSED: f32 = 0.45;
 /// At a fixed recall, the search width grows roughly as the number of hits raised to this power.
@@ -89,8 +88,8 @@ pub(crate) fn step_of(width: usize) -> usize {
 /// What a search can tell about its hits without knowing the exact answer.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Evidence {
-    /// A score of how complete the hits are. Higher means that fewer true neighbours are missing.
-    confidence: f32,
+    log_width: f32,
+    log_coverage: f32,
     traits: Traits,
 }
 
@@ -99,9 +98,28 @@ impl Evidence {
     /// neighbourhood the search has seen, as a ratio on any scale.
     pub(crate) fn new(width: usize, coverage: f32, traits: Traits) -> Self {
         Self {
-            confidence: coverage.max(0.1).ln() + WIDTH_WEIGHT * (width as f32).ln(),
+            log_width: (width as f32).ln(),
+            log_coverage: coverage.max(0.1).ln(),
             traits,
         }
+    }
+}
+
+/// How much the coverage counts in a search's confidence, from 0 to 1. Its width counts for the rest, so
+/// that widening gains the same confidence with any weight.
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct CoverageWeight(f32);
+
+impl CoverageWeight {
+    const FULL: Self = Self(1.0);
+
+    fn of_width(self) -> f32 {
+        CONFIDENCE_PER_WIDTH - self.0 * COVERAGE_PER_WIDTH
+    }
+
+    /// A score of how complete the hits are. Higher means that fewer true neighbours are missing.
+    fn confidence(self, seen: &Evidence) -> f32 {
+        self.0 * seen.log_coverage + self.of_width() * seen.log_width
     }
 }
 
@@ -158,11 +176,11 @@ impl Rule {
 
     /// Extrapolates the rule to a miss rate that is `fewer` times lower, and a limit that is `more`
     /// times higher.
-    fn extrapolated(self, fewer: f32, more: f32) -> Self {
+    fn extrapolated(self, fewer: f32, more: f32, weight: CoverageWeight) -> Self {
         let stricter = CONFIDENCE_PER_MISSED * fewer.ln();
         let steps = (stricter / CONFIDENCE_PER_WIDTH + WIDTH_PER_LIMIT * more.ln()) / STEP;
         Self {
-            confidence: self.confidence + stricter + WIDTH_WEIGHT * more.ln(),
+            confidence: self.confidence + stricter + weight.of_width() * more.ln(),
             caution: self.caution,
             first: self.first + steps,
             typical: self.typical + steps,
@@ -191,6 +209,7 @@ impl Rule {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Calibration {
     likeness: Likeness,
+    weight: CoverageWeight,
     rules: [[Rule; MISSED.len()]; LIMITS.len()],
 }
 
@@ -199,12 +218,14 @@ impl Calibration {
     /// most data needs.
     pub(crate) fn cautious() -> Self {
         let strictest = Rule::of_numbers([3.4, 0.0, 17.0, 21.0]);
+        let weight = CoverageWeight::FULL;
         let of_limit = |limit: usize| {
             let more = (limit as f32 / JUDGED as f32).max(1.0);
-            MISSED.map(|missed| strictest.extrapolated(MISSED[0] / missed, more))
+            MISSED.map(|missed| strictest.extrapolated(MISSED[0] / missed, more, weight))
         };
         Self {
             likeness: Likeness::default(),
+            weight,
             rules: LIMITS.map(of_limit),
         }
     }
@@ -229,14 +250,14 @@ impl Calibration {
         let fewer = MISSED[0] / missed;
         let more = limit / limits[LIMITS.len() - 1];
         let rule = in_row(row).towards(in_row(row + 1), down);
-        rule.extrapolated(fewer.max(1.0), more.max(1.0))
+        rule.extrapolated(fewer.max(1.0), more.max(1.0), self.weight)
     }
 
     /// Decides whether to stop, widen or scan after `step`. `last_step` is the step that costs as
     /// much as a scan.
     pub(crate) fn next(&self, rule: &Rule, seen: Evidence, step: usize, last_step: usize) -> Next {
         let strangeness = self.likeness.strangeness(&seen.traits);
-        rule.next(seen.confidence, strangeness, step, last_step)
+        rule.next(self.weight.confidence(&seen), strangeness, step, last_step)
     }
 }
 

@@ -3,17 +3,26 @@
 use std::ops::RangeInclusive;
 
 use super::{
-    CONFIDENCE_PER_WIDTH, Calibration, Evidence, JUDGED, LIMITS, MISSED, Next, Rule, STEP,
-    likeness::Likeness,
+    CONFIDENCE_PER_WIDTH, Calibration, CoverageWeight, Evidence, JUDGED, LIMITS, MISSED, Next,
+    Rule, STEP,
+    likeness::{Border, Likeness},
     samples::{Family, Sample},
     step_of, width_at,
 };
 
 /// The values of [`Rule::caution`] that are tried. None is zero, because real queries may be stranger
 /// than any sample.
-const CAUTIONS: [f32; 6] = [0.4, 0.8, 1.2, 1.6, 2.1, 2.7];
-/// The borders of the queries that resemble the rows which are tried, in standard deviations.
-const BORDERS: [f32; 4] = [0.5, 1.0, 1.6, 2.3];
+const CAUTIONS: [f32; 7] = [0.4, 0.8, 1.2, 1.6, 2.1, 2.8, 3.7];
+/// The values of [`Border::margin`] that are tried.
+const MARGINS: [f32; 3] = [-0.5, 0.5, 1.5];
+/// The values of [`Border::width`] that are tried.
+const BORDER_WIDTHS: [f32; 2] = [1.5, 3.0];
+/// The weights of the coverage that are tried. Where hard queries have as much coverage as easy ones, a lower
+/// weight saves the long searches of those easy ones that have little by chance.
+const WEIGHTS: [CoverageWeight; 2] = [CoverageWeight::FULL, CoverageWeight(0.6)];
+/// Families are told apart by their traits after this many steps, when a rule must decide. The traits of a
+/// mean of rows change once its search has found all their neighbourhoods.
+const TRAITS_STEP: usize = 2;
 /// Fewer rows than this do not show how the traits of rows are spread. All queries then get the same rule.
 const LIKENESS_ROWS_MIN: usize = 32;
 /// The range in which a rule's confidence is sought. At the low end every search stops at once, and
@@ -73,9 +82,9 @@ struct Judged {
 struct Walk(Vec<Judged>);
 
 impl Walk {
-    fn of(trace: &Trace, likeness: &Likeness) -> Self {
+    fn of(trace: &Trace, likeness: &Likeness, weight: CoverageWeight) -> Self {
         let judge = |observed: &Observed| Judged {
-            confidence: observed.evidence.confidence,
+            confidence: weight.confidence(&observed.evidence),
             strangeness: likeness.strangeness(&observed.evidence.traits),
             missed: 1.0 - observed.found as f32 / trace.limit as f32,
         };
@@ -95,11 +104,11 @@ impl Calibration {
     /// scan. `is_beam` is true for graphs, whose beam must hold all hits, and whose work a later
     /// scan can't reuse.
     pub(crate) fn fit(traces: &[Trace], steps: RangeInclusive<usize>, is_beam: bool) -> Self {
-        let replay = |limit, likeness: &Likeness| {
+        let replay = |limit, likeness: &Likeness, weight| {
             let traces = traces.iter().filter(|trace| trace.limit == limit);
             let mut walks: [Vec<Walk>; _] = Default::default();
             for trace in traces {
-                walks[trace.family as usize].push(Walk::of(trace, likeness));
+                walks[trace.family as usize].push(Walk::of(trace, likeness, weight));
             }
             let first = if is_beam { step_of(limit) } else { 0 };
             Replay {
@@ -109,26 +118,37 @@ impl Calibration {
                 is_beam,
             }
         };
-        // One border and one caution serve all targets and limits. More would overfit the samples.
-        let mut best = (f32::INFINITY, Likeness::default(), 0.0);
+        // One likeness, weight and caution serve all targets and limits. More would overfit the samples.
+        let mut best = (
+            f32::INFINITY,
+            Likeness::default(),
+            CoverageWeight::FULL,
+            0.0,
+        );
         for likeness in likenesses(traces) {
-            let replay = replay(JUDGED, &likeness);
-            for caution in CAUTIONS {
-                let cost = replay.cost_with(caution);
-                if cost < best.0 {
-                    best = (cost, likeness.clone(), caution);
+            for weight in WEIGHTS {
+                let replay = replay(JUDGED, &likeness, weight);
+                for caution in CAUTIONS {
+                    let cost = replay.cost_with(caution);
+                    if cost < best.0 {
+                        best = (cost, likeness.clone(), weight, caution);
+                    }
                 }
             }
         }
-        let (_, likeness, caution) = best;
+        let (_, likeness, weight, caution) = best;
         let mut rules = Self::cautious().rules;
         for (rules, limit) in rules.iter_mut().zip(LIMITS) {
-            let replay = replay(limit, &likeness);
+            let replay = replay(limit, &likeness, weight);
             if !replay.of(Family::Row).is_empty() {
                 *rules = MISSED.map(|missed| replay.cheapest_rule(caution, missed));
             }
         }
-        Self { likeness, rules }
+        Self {
+            likeness,
+            weight,
+            rules,
+        }
     }
 }
 
@@ -137,14 +157,19 @@ fn likenesses(traces: &[Trace]) -> Vec<Likeness> {
     let traits_of = |family| {
         let traces = traces.iter();
         let traces = traces.filter(|trace| trace.limit == JUDGED && trace.family == family);
-        Vec::from_iter(traces.filter_map(|trace| Some(trace.steps.last()?.evidence.traits)))
+        let early = traces.filter_map(|trace| trace.steps.get(TRAITS_STEP).or(trace.steps.last()));
+        Vec::from_iter(early.map(|step| step.evidence.traits))
     };
     let rows = traits_of(Family::Row);
     if rows.len() < LIKENESS_ROWS_MIN {
         return Vec::new();
     }
-    let likeness = Likeness::fit(&rows, &Family::OTHERS.map(traits_of));
-    Vec::from(BORDERS.map(|border| likeness.beginning_at(border)))
+    let others = Family::OTHERS.map(traits_of);
+    let borders = BORDER_WIDTHS.map(|width| MARGINS.map(|margin| Border { margin, width }));
+    let borders = borders.as_flattened().iter();
+    let mut all = Vec::from_iter(borders.map(|border| Likeness::fit(&rows, &others, *border)));
+    all.dedup();
+    all
 }
 
 /// Replays the recorded searches of one limit under candidate rules.

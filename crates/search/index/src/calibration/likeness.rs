@@ -10,8 +10,9 @@ use super::traits::{REMOTENESS, TRAITS, Traits};
 
 /// The number of families of samples besides the rows.
 pub(super) const OTHER_FAMILIES: usize = 4;
-/// Strangeness rises from 0 to 1 over this many standard deviations of the rows.
-const RAMP: f32 = 1.5;
+/// A query is half strange at most this many standard deviations from the rows, however far a family is from
+/// them. Real queries may lie in between.
+const MIDDLE_MAX: f32 = 3.1;
 /// From this Mahalanobis distance from the rows on, a query is strange.
 const DISTANCE_MAX: f32 = 6.0;
 /// Lower limit of the standard deviation of a trait. Smaller differences are noise.
@@ -22,6 +23,15 @@ pub(super) const REMOTENESS_MAX: f32 = 2.5;
 type Vector = [f32; TRAITS];
 type Matrix = [Vector; TRAITS];
 
+/// Where strangeness rises from 0 to 1 on the way from the rows to another family.
+#[derive(Clone, Copy)]
+pub(super) struct Border {
+    /// The border's middle is this many of the family's standard deviations before the family's mean.
+    pub(super) margin: f32,
+    /// Its width, in standard deviations of the rows.
+    pub(super) width: f32,
+}
+
 /// What the traits of queries that resemble the rows are like.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Likeness {
@@ -31,33 +41,45 @@ pub(super) struct Likeness {
     directions: [Vector; OTHER_FAMILIES],
     /// Maps the differences from `mean` that are not strange into the unit ball.
     whitening: Matrix,
-    /// How far along a direction strangeness begins.
-    threshold: f32,
+    /// How far along each direction strangeness begins.
+    thresholds: [f32; OTHER_FAMILIES],
 }
 
 impl Likeness {
     /// The number of f32 in the stored form.
-    pub(super) const NUMBERS: usize = (1 + OTHER_FAMILIES + TRAITS) * TRAITS + 1;
+    pub(super) const NUMBERS: usize = (1 + OTHER_FAMILIES + TRAITS) * TRAITS + OTHER_FAMILIES;
 
     /// Fits the traits of the rows, of which there is at least one, and of the other families.
-    pub(super) fn fit(rows: &[Traits], others: &[Vec<Traits>; OTHER_FAMILIES]) -> Self {
+    pub(super) fn fit(
+        rows: &[Traits],
+        others: &[Vec<Traits>; OTHER_FAMILIES],
+        border: Border,
+    ) -> Self {
         let (mean, spread) = mean_and_covariance(rows);
-        let direction = |family: &Vec<Traits>| {
+        let direction_and_threshold = |family: &Vec<Traits>| {
             if family.is_empty() {
-                return [0.0; TRAITS];
+                return ([0.0; TRAITS], 0.0);
             }
             let (own_mean, own_spread) = mean_and_covariance(family);
+            let offset = difference(&own_mean, &mean);
             let both = whitening(&from_fn(|i| from_fn(|j| spread[i][j] + own_spread[i][j])));
-            let white = times(&both, &difference(&own_mean, &mean));
+            let white = times(&both, &offset);
             let direction: Vector = from_fn(|j| dot(&from_fn(|i| both[i][j]), &white));
-            let deviation = dot(&direction, &times(&spread, &direction)).sqrt();
-            direction.map(|x| x / (RAMP * deviation).max(f32::MIN_POSITIVE))
+            let unit = (border.width * deviation(&spread, &direction)).max(f32::MIN_POSITIVE);
+            let direction = direction.map(|x| x / unit);
+            let middle =
+                dot(&direction, &offset) - border.margin * deviation(&own_spread, &direction);
+            (
+                direction,
+                (middle.min(MIDDLE_MAX / border.width) - 0.5).max(0.0),
+            )
         };
+        let fitted = others.each_ref().map(direction_and_threshold);
         Self {
             mean,
-            directions: others.each_ref().map(direction),
+            directions: fitted.map(|it| it.0),
             whitening: whitening(&spread).map(|row| row.map(|x| x / DISTANCE_MAX)),
-            threshold: 0.0,
+            thresholds: fitted.map(|it| it.1),
         }
     }
 
@@ -70,14 +92,6 @@ impl Likeness {
         likeness
     }
 
-    /// The same likeness, whose strangeness begins at this many standard deviations from the rows' mean.
-    pub(super) fn beginning_at(&self, deviations: f32) -> Self {
-        Self {
-            threshold: deviations / RAMP,
-            ..self.clone()
-        }
-    }
-
     /// 0 for a query that resembles the rows, 1 for one that does not, and in between near the border.
     pub(super) fn strangeness(&self, traits: &Traits) -> f32 {
         let offset = difference(&traits.0, &self.mean);
@@ -85,15 +99,16 @@ impl Likeness {
         if dot(&white, &white) > 1.0 {
             return 1.0;
         }
-        let along = self.directions.iter().map(|it| dot(it, &offset));
-        (along.fold(0.0, f32::max) - self.threshold).clamp(0.0, 1.0)
+        let directions = self.directions.iter().zip(self.thresholds);
+        let along = directions.map(|(direction, threshold)| dot(direction, &offset) - threshold);
+        along.fold(0.0, f32::max).min(1.0)
     }
 
     /// The stored form.
     pub(super) fn numbers(&self) -> impl Iterator<Item = f32> {
         let vectors = [&self.mean].into_iter().chain(&self.directions);
         let vectors = vectors.chain(&self.whitening);
-        vectors.flatten().copied().chain([self.threshold])
+        vectors.flatten().copied().chain(self.thresholds)
     }
 
     pub(super) fn of_numbers(numbers: &[f32; Self::NUMBERS]) -> Self {
@@ -102,7 +117,7 @@ impl Likeness {
             mean: vectors[0],
             directions: from_fn(|i| vectors[1 + i]),
             whitening: from_fn(|i| vectors[1 + OTHER_FAMILIES + i]),
-            threshold: rest[0],
+            thresholds: from_fn(|i| rest[i]),
         }
     }
 }
@@ -117,6 +132,11 @@ fn difference(a: &Vector, b: &Vector) -> Vector {
 
 fn times(matrix: &Matrix, vector: &Vector) -> Vector {
     matrix.each_ref().map(|row| dot(row, vector))
+}
+
+/// The standard deviation along a direction.
+fn deviation(covariance: &Matrix, direction: &Vector) -> f32 {
+    dot(direction, &times(covariance, direction)).sqrt()
 }
 
 /// The covariance is widened a little, so that it can be inverted even if traits are constant or equal.
@@ -169,14 +189,18 @@ mod tests {
             };
             Vec::from_iter((0..300).map(draw))
         };
-        let others = [family(0.15), Vec::new(), Vec::new(), Vec::new()];
-        let likeness = Likeness::fit(&family(0.0), &others).beginning_at(1.5);
+        let others = [family(0.2), Vec::new(), Vec::new(), Vec::new()];
+        let border = Border {
+            margin: 0.0,
+            width: 3.0,
+        };
+        let likeness = Likeness::fit(&family(0.0), &others, border);
         let mut strangeness = |apart| {
             let each = family(apart).into_iter();
             each.map(|it| likeness.strangeness(&it)).sum::<f32>() / 300.0
         };
         assert!(strangeness(0.0) < 0.01);
-        assert!(strangeness(0.15) > 0.95);
+        assert!(strangeness(0.2) > 0.95);
         assert!(strangeness(-0.05) < 0.01);
         assert!(strangeness(-0.3) > 0.99);
     }

@@ -5,7 +5,7 @@ use std::array::from_fn;
 use bytes::Bytes;
 
 use super::{
-    Calibration, LIMITS, MISSED, Rule,
+    Calibration, CoverageWeight, LIMITS, MISSED, Rule,
     likeness::{Likeness, REMOTENESS_MAX},
 };
 use crate::{
@@ -14,7 +14,7 @@ use crate::{
 };
 
 const NAME: &str = "calibration";
-const TAG: u32 = 33;
+const TAG: u32 = 34;
 /// The tag of the calibration of releases up to 0.7.0, whose only trait is the remoteness.
 const REMOTENESS_TAG: u32 = 32;
 /// The number of f32 in all rules.
@@ -23,9 +23,13 @@ const RULE_NUMBERS: usize = 4 * MISSED.len() * LIMITS.len();
 impl Calibration {
     /// Reads the calibration section of an index file. `None` if the file has none.
     pub(crate) fn read(file: &Reader) -> Result<Option<Self>, DamagedIndex> {
-        if let Some((likeness, rules)) = read_section(file, TAG)? {
-            let likeness = Likeness::of_numbers(&likeness);
-            return Ok(Some(Self { likeness, rules }));
+        if let Some((head, rules)) = read_section::<{ Likeness::NUMBERS + 1 }>(file, TAG)? {
+            let [likeness @ .., weight] = head;
+            return Ok(Some(Self {
+                likeness: Likeness::of_numbers(&likeness),
+                weight: CoverageWeight(weight),
+                rules,
+            }));
         }
         let Some(([median, deviation], mut rules)) = read_section(file, REMOTENESS_TAG)? else {
             return Ok(None);
@@ -34,8 +38,11 @@ impl Calibration {
         for rule in rules.as_flattened_mut() {
             rule.caution *= REMOTENESS_MAX;
         }
-        let likeness = Likeness::of_remoteness(median, deviation);
-        Ok(Some(Self { likeness, rules }))
+        Ok(Some(Self {
+            likeness: Likeness::of_remoteness(median, deviation),
+            weight: CoverageWeight::FULL,
+            rules,
+        }))
     }
 }
 
@@ -67,9 +74,13 @@ pub(crate) fn add_to_file(
     measure: impl FnOnce(Bytes) -> Result<Calibration, BuildError>,
 ) -> Result<Vec<u8>, BuildError> {
     let file = Reader::open(file.into(), kind).map_err(|e| unreadable(&e))?;
-    let Calibration { likeness, rules } = measure(file.all_bytes())?;
+    let Calibration {
+        likeness,
+        weight,
+        rules,
+    } = measure(file.all_bytes())?;
     let rules = rules.as_flattened().iter().flat_map(|rule| rule.numbers());
-    let numbers = Vec::from_iter(likeness.numbers().chain(rules));
+    let numbers = Vec::from_iter(likeness.numbers().chain([weight.0]).chain(rules));
     // The section goes first, so that it is in the head of a file that is read by ranges.
     file.with_first_section(kind, TAG, le_bytes(&numbers))
 }

@@ -18,9 +18,11 @@ const IVF: &[u8] = include_bytes!("../../testdata/ivf-v1.idx");
 /// A calibration whose numbers count up from `first` in their stored order.
 fn counting(first: f32) -> Calibration {
     let number = |at: usize| first + at as f32;
-    let rule = |at: usize| Rule::of_numbers(from_fn(|i| number(Likeness::NUMBERS + 4 * at + i)));
+    let rule =
+        |at: usize| Rule::of_numbers(from_fn(|i| number(Likeness::NUMBERS + 1 + 4 * at + i)));
     Calibration {
         likeness: Likeness::of_numbers(&from_fn(number)),
+        weight: CoverageWeight(number(Likeness::NUMBERS)),
         rules: from_fn(|row| from_fn(|at| rule(5 * row + at))),
     }
 }
@@ -31,14 +33,14 @@ fn counting_bytes(count: u8) -> Vec<u8> {
 
 #[test]
 fn a_calibration_is_one_more_section_of_the_same_version() {
-    let golden = counting_bytes(127);
+    let golden = counting_bytes(131);
     for (file, kind) in [(HNSW, Kind::Hnsw), (IVF, Kind::Ivf)] {
         let added = add_to_file(file, kind, |_| Ok(counting(0.0))).unwrap();
         let [old, new] = [file.to_vec(), added].map(|it| Reader::open(it.into(), kind).unwrap());
         assert_eq!(new.version(), old.version());
         assert!(
             new.sections()
-                .eq([(33, &golden[..])].into_iter().chain(old.sections()))
+                .eq([(34, &golden[..])].into_iter().chain(old.sections()))
         );
         assert_eq!(Calibration::read(&old).unwrap(), None);
         assert_eq!(Calibration::read(&new).unwrap(), Some(counting(0.0)));
@@ -55,9 +57,11 @@ fn the_rules_of_earlier_releases_stop_where_they_did() {
     let calibration = Calibration::read(&file).unwrap().unwrap();
     let rule = calibration.rules[0][0];
     for (remoteness, needed) in [(-4.0, 2.0), (1.0, 5.0), (2.5, 9.5), (40.0, 9.5)] {
-        let stops_at = |confidence| {
+        let stops_at = |confidence: f32| {
             let traits = Traits([remoteness, 9.0, -9.0, 9.0, -9.0, 9.0]);
-            calibration.next(&rule, Evidence { confidence, traits }, 0, 99) == Next::Stop
+            // The confidence of those releases is ln(coverage) + 0.25 ln(width).
+            let seen = Evidence::new(16, confidence.exp() / 2.0, traits);
+            calibration.next(&rule, seen, 0, 99) == Next::Stop
         };
         assert!(stops_at(needed + 0.01) && !stops_at(needed - 0.01));
     }
