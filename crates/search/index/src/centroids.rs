@@ -8,7 +8,8 @@ use rayon::prelude::*;
 use crate::{
     AllowedRows, Cancel, Cancelled, DistanceRange, Neighbor, QueryVector, VectorData,
     exact_distances, flat_search_batch, ivf,
-    rows::{FloatRows, float_query, square},
+    kernel::floats::square,
+    rows::{FloatRows, float_query},
 };
 
 /// Number of rows that are sampled for each centroid.

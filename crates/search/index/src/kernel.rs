@@ -98,6 +98,17 @@ pub(crate) fn prefetch<T>(items: &[T]) {
     }
 }
 
+/// Returns a function that prefetches the next of so many parts of `items` each time that it is called.
+#[inline(always)]
+pub(crate) fn prefetch_in_parts<T>(mut items: &[T], parts: usize) -> impl FnMut() {
+    let size = (items.len().div_ceil(parts)).next_multiple_of(64 / size_of::<T>());
+    move || {
+        let (part, rest) = items.split_at(size.min(items.len()));
+        prefetch(part);
+        items = rest;
+    }
+}
+
 /// Prefetches the first and the last cache line of `items`, and with them the addresses of their pages.
 #[inline(always)]
 pub(crate) fn prefetch_ends<T>(items: &[T]) {

@@ -113,7 +113,7 @@ fn fill(out: &mut [f32], values: impl Iterator<Item = f32>) {
 /// Scales a vector to unit length. The zero vector, and a vector with an element that is not
 /// finite, become zero.
 pub(crate) fn normalise(v: &mut [f32]) {
-    let norm = square(v).sqrt();
+    let norm = floats::square(v).sqrt();
     if norm > 0.0 && norm.is_finite() {
         let inverse = 1.0 / norm;
         for x in v {
@@ -122,23 +122,6 @@ pub(crate) fn normalise(v: &mut [f32]) {
     } else {
         v.fill(0.0);
     }
-}
-
-/// The squared length, in f64, where it neither overflows nor underflows.
-pub(crate) fn square(v: &[f32]) -> f64 {
-    // Eight sums, so that the compiler can use vector instructions.
-    let mut sums = [0.0; 8];
-    let mut add = |chunk: &[f32]| {
-        for (sum, &x) in sums.iter_mut().zip(chunk) {
-            *sum += f64::from(x) * f64::from(x);
-        }
-    };
-    let (chunks, rest) = v.as_chunks::<8>();
-    for chunk in chunks {
-        add(chunk);
-    }
-    add(rest);
-    sums.iter().sum()
 }
 
 /// A dense, non-binary query as f32, scaled to unit length for cosine.

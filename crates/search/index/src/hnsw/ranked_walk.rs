@@ -21,17 +21,17 @@ use super::{
 use crate::{
     kernel::{
         lookup::{Bounds, ROWS},
-        prefetch, with_wide_vectors,
+        prefetch, prefetch_in_parts, with_wide_vectors,
     },
     search::{Cancel, Cancelled},
 };
 
 /// Number of nodes whose memory is fetched while one is expanded. They are chosen before the neighbours
-/// of that one are known, which costs far less than waiting for memory would.
-const NODES_AHEAD: usize = 4;
-/// This many words of a node are prefetched when it is chosen, and the others after some work. A
-/// processor stalls if it is asked for many more cache lines at once.
-const FIRST_WORDS: usize = 256;
+/// of that one are known, so each further one adds about two needless nodes to a walk.
+const NODES_AHEAD: usize = 2;
+/// The memory of a chosen node is requested in this many parts, with some work between them. A processor
+/// stalls if it is asked for many cache lines at once, and its memory idles while it then catches up.
+const PREFETCH_PARTS: usize = 4;
 /// A walk also ends after this many nodes for each slot of its beam, and [`APPROACH_NODES`] more. Where
 /// estimates are poor, very many seem to be within the beam, and the walk would cost more than its price.
 const NODES_PER_SLOT: usize = 3;
@@ -137,28 +137,29 @@ impl<'a, D: NodeDistance> RankedWalk<'a, D> {
                     self.distance.prefetch(node);
                 }
                 prefetch(unfetched);
-                let memory = self.blocks.memory_of(node);
-                let (first, rest) = memory.split_at(FIRST_WORDS.min(memory.len()));
-                prefetch(first);
-                unfetched = rest;
+                unfetched = self.blocks.memory_of(node);
             }
+            let mut prefetch_part = prefetch_in_parts(unfetched, PREFETCH_PARTS);
+            prefetch_part();
             let Some(node) = self.waiting.pop_front() else {
                 return Ok(());
             };
             self.expanded += 1;
             let distance = self.distance.distance(node);
             beam.offer(Candidate { distance, node });
+            prefetch_part();
             for block in self.blocks.of(node) {
                 let bounds = Bounds {
                     base: distance * self.query.scale,
                     below: cutoff,
                 };
                 self.query.lookup.estimate(block, bounds, &mut estimates);
-                prefetch(std::mem::take(&mut unfetched));
+                prefetch_part();
                 let nodes = block.last_chunk().expect("a block ends with its nodes");
                 let keys = keys_of(nodes, &estimates, &self.visited);
                 self.nearest.push(entry_of(&keys, self.estimated.len()));
                 self.estimated.push((*nodes, keys));
+                prefetch_part();
             }
         }
     }

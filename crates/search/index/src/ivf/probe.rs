@@ -22,12 +22,14 @@ use crate::{
     estimates::Estimate,
     kernel::{
         codes::CodeQuery,
-        floats, greater,
+        floats,
+        floats::square,
+        greater,
         lookup::{Bounds, LookupQuery, ROWS, TAIL},
         ones, prefetch, with_wide_vectors,
     },
     ranges::ReadError,
-    rows::{float_query, normalise, square},
+    rows::{float_query, normalise},
     search::{Cancel, Cancelled, DistanceRange, Neighbor, TopK},
     vectors::QueryVector,
 };

@@ -5,7 +5,7 @@
 use crate::{
     kernel::{floats, with_wide_vectors},
     rotation::{PASSES, random_signs, rotate},
-    rows::{FloatRows, square},
+    rows::FloatRows,
 };
 
 /// Maximum number of rows in the sample that gives the scale and the mean.
@@ -32,7 +32,7 @@ impl Space {
         let mut lengths: Vec<(f64, usize)> = sample
             .map(|i| {
                 if rows.read_finite(i, &mut row) {
-                    (square(&row).sqrt(), i)
+                    (floats::square(&row).sqrt(), i)
                 } else {
                     (0.0, i)
                 }
@@ -73,7 +73,7 @@ impl Space {
     /// length. `None` if it is too long or not finite.
     pub(super) fn place(&self, point: &mut [f32]) -> Option<f32> {
         let (vector, padding) = point.split_at_mut(self.mean.len());
-        let length = square(vector).sqrt() * f64::from(self.scale);
+        let length = floats::square(vector).sqrt() * f64::from(self.scale);
         let largest = with_wide_vectors(
             #[inline(always)]
             || {

@@ -7,6 +7,7 @@ use std::sync::LazyLock;
 use simsimd::SpatialSimilarity;
 
 use super::{
+    floats,
     half16::{HalfFloat, HalfKernel},
     scalar,
 };
@@ -127,7 +128,7 @@ pub(crate) const SAFE_NORMS: std::ops::RangeInclusive<f32> = 1e-20..=1e30;
 
 impl<'q> CosineQuery<'q> {
     pub(crate) fn new(query: &'q [f32]) -> Self {
-        let norm = scalar::dot(query, query.iter().copied());
+        let norm = floats::square(query);
         Self {
             query,
             inverse: SAFE_NORMS

@@ -30,6 +30,26 @@ pub(crate) fn sum_of(a: &[f32], b: &[f32], term: impl Fn(f32, f32) -> f32) -> f3
     sums.iter().sum::<f32>() + rest.sum::<f32>()
 }
 
+/// The squared length, in f64, where it neither overflows nor underflows.
+pub(crate) fn square(x: &[f32]) -> f64 {
+    super::with_wide_vectors(
+        #[inline(always)]
+        || {
+            let mut sums = [0.0; 8];
+            let (chunks, rest) = x.as_chunks::<8>();
+            for chunk in chunks {
+                for (sum, &x) in sums.iter_mut().zip(chunk) {
+                    *sum += f64::from(x) * f64::from(x);
+                }
+            }
+            for (sum, &x) in sums.iter_mut().zip(rest) {
+                *sum += f64::from(x) * f64::from(x);
+            }
+            sums.iter().sum()
+        },
+    )
+}
+
 /// The largest absolute value; NaN if an element is NaN.
 #[inline(always)]
 pub(crate) fn largest(x: &[f32]) -> f32 {

@@ -7,8 +7,8 @@ use super::codes::RowCodes;
 use crate::{
     error::BuildError,
     hnsw::quantizer::{QuantizedQuery, Quantizer},
-    kernel::{codes::store, dense},
-    rows::{FloatRows, square},
+    kernel::{codes::store, dense, floats::square},
+    rows::FloatRows,
     search::Cancel,
 };
 
