@@ -20,7 +20,7 @@ impl BestHits {
     /// Merges the hits that one more segment found for each query vector of `spec`.
     pub(crate) fn merge(&self, found: Vec<Vec<Hit>>, spec: &SearchSpec) {
         for (best, found) in self.0.lock().iter_mut().zip(found) {
-            let parts = vec![std::mem::take(best), found];
+            let parts = [std::mem::take(best), found];
             *best = merge_hits(parts, spec.top_k, spec.group_by.as_ref());
         }
     }
@@ -92,7 +92,7 @@ pub(crate) mod tests {
         };
         let all: Vec<Vec<Vec<Hit>>> = (0..40).map(of_segment).collect();
         let expected: Vec<Vec<Hit>> = (0..2)
-            .map(|q| merge_hits(all.iter().map(|s| s[q].clone()).collect(), 5, None))
+            .map(|q| merge_hits(all.iter().map(|s| s[q].clone()), 5, None))
             .collect();
         for step in [1, 3, 7, 39] {
             let best = BestHits::new(2);

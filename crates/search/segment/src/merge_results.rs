@@ -15,10 +15,19 @@ use crate::{
 /// is kept, even if it is not the nearest. With `group_by`, the best `top_k` groups, with the rows of a
 /// group adjacent.
 #[must_use]
-pub fn merge_hits(parts: Vec<Vec<Hit>>, top_k: usize, group_by: Option<&GroupBy>) -> Vec<Hit> {
+pub fn merge_hits(
+    parts: impl IntoIterator<Item = Vec<Hit>>,
+    top_k: usize,
+    group_by: Option<&GroupBy>,
+) -> Vec<Hit> {
     let mut parts = parts.into_iter().filter(|part| !part.is_empty());
     let mut hits = parts.next().unwrap_or_default();
     hits.extend(parts.flatten());
+    best_of(hits, top_k, group_by)
+}
+
+/// The body of [`merge_hits`]. It is not generic, so that it is compiled once.
+fn best_of(mut hits: Vec<Hit>, top_k: usize, group_by: Option<&GroupBy>) -> Vec<Hit> {
     if may_repeat_keys(&hits) {
         // Newest first within a key, so that older versions are recognised.
         hits.sort_by(|a, b| {
@@ -73,20 +82,17 @@ fn may_repeat_keys(hits: &[Hit]) -> bool {
 /// Merges what several nodes found for the same query vectors: one list per vector from each node,
 /// ordered as [`merge_hits`] orders them.
 #[must_use]
-pub fn merge_hit_lists(found: Vec<Vec<Vec<Hit>>>, spec: &SearchSpec) -> Vec<Vec<Hit>> {
-    let mut parts: Vec<Vec<Vec<Hit>>> = vec![Vec::new(); spec.queries.len()];
-    for lists in found {
-        for (part, hits) in parts.iter_mut().zip(lists) {
-            if !hits.is_empty() {
-                part.push(hits);
-            }
+pub fn merge_hit_lists(mut found: Vec<Vec<Vec<Hit>>>, spec: &SearchSpec) -> Vec<Vec<Hit>> {
+    let mut parts = Vec::new();
+    let merge = |query: usize| {
+        let lists = found.iter_mut().filter_map(|lists| lists.get_mut(query));
+        parts.extend(lists.filter(|it| !it.is_empty()).map(std::mem::take));
+        match parts.len() {
+            0 | 1 => parts.pop().unwrap_or_default(),
+            _ => merge_hits(parts.drain(..), spec.top_k, spec.group_by.as_ref()),
         }
-    }
-    let merge = |mut part: Vec<Vec<Hit>>| match part.len() {
-        0 | 1 => part.pop().unwrap_or_default(),
-        _ => merge_hits(part, spec.top_k, spec.group_by.as_ref()),
     };
-    parts.into_iter().map(merge).collect()
+    (0..spec.queries.len()).map(merge).collect()
 }
 
 /// Merges rows that several nodes have fetched into one batch. Each part has its rows and their

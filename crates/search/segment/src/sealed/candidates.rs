@@ -109,47 +109,44 @@ pub fn best_of_candidates(
         .iter()
         .map(|&(segment, _)| segment.core.vectors(spec.field).ok())
         .collect();
+    let numberings = segments.iter().map(|&(segment, _)| segment.numbering(spec));
+    let numberings = Vec::from_iter(numberings);
+    let mut comparison = Comparison::new(&columns, spec, prefetch, cancel);
     let mut answers = Vec::with_capacity(spec.queries.len());
+    let mut parts = Vec::new();
     for (at, query) in spec.queries.iter().enumerate() {
-        let comparison = Comparison {
-            columns: &columns,
-            spec,
-            query,
-            prefetch,
-            cancel,
-        };
-        let shares = Vec::from_iter(segments.iter().map(|(_, it)| it.lists[at].share));
         let lists = segments.iter_mut();
         let lists = lists.map(|(_, candidates)| std::mem::take(&mut candidates.lists[at]));
-        let outcomes = comparison.run(lists.collect())?;
-        let mut parts = Vec::new();
-        let outcomes = segments.iter_mut().zip(outcomes).zip(shares);
-        all(outcomes.map(|(((segment, candidates), outcome), share)| {
-            candidates.work.distances += outcome.compared;
-            if let Some(least) = outcome.left_out_from {
-                let alone = spec.with_queries(at..at + 1);
-                let (hits, work) = segment.search_explained(&alone, cancel)?;
-                candidates.work.method = candidates.work.method.max(work.method);
-                candidates.work.distances += work.distances;
-                let ranked = hits.into_iter().flatten().map(|hit| Hit {
-                    rank: hit.rank.max(least),
-                    ..hit
-                });
-                parts.push(ranked.collect());
-            }
-            if !outcome.hits.is_empty() {
-                let numbering = segment.numbering(spec);
-                let mut hits = numbering.ranked_hits(&outcome.hits, |it| segment.core.hits(it))?;
-                for hit in hits.iter_mut().skip(share.unwrap_or(usize::MAX)) {
-                    hit.exceeds_share = true;
+        let outcomes = comparison.run(query, lists)?;
+        let outcomes = segments.iter_mut().zip(outcomes).zip(&numberings);
+        all(
+            outcomes.map(|(((segment, candidates), outcome), numbering)| {
+                candidates.work.distances += outcome.compared;
+                if let Some(least) = outcome.left_out_from {
+                    let alone = spec.with_queries(at..at + 1);
+                    let (hits, work) = segment.search_explained(&alone, cancel)?;
+                    candidates.work.method = candidates.work.method.max(work.method);
+                    candidates.work.distances += work.distances;
+                    let ranked = hits.into_iter().flatten().map(|hit| Hit {
+                        rank: hit.rank.max(least),
+                        ..hit
+                    });
+                    parts.push(ranked.collect());
                 }
-                parts.push(hits);
-            }
-            Ok(())
-        }))?;
+                if !outcome.hits.is_empty() {
+                    let mut hits =
+                        numbering.ranked_hits(&outcome.hits, |it| segment.core.hits(it))?;
+                    for hit in hits.iter_mut().skip(outcome.share.unwrap_or(usize::MAX)) {
+                        hit.exceeds_share = true;
+                    }
+                    parts.push(hits);
+                }
+                Ok(())
+            }),
+        )?;
         answers.push(match &parts[..] {
             [only] if only.is_sorted_by(|a, b| a.distance < b.distance) => parts.swap_remove(0),
-            _ => merge_hits(parts, spec.top_k, None),
+            _ => merge_hits(parts.drain(..), spec.top_k, None),
         });
     }
     Ok(answers)

@@ -24,14 +24,27 @@ const ERRORS_TO_TRUST: f32 = 4.0;
 /// expected to have all its rows, also those at its end.
 const RADIUS_MARGINS: f32 = 1.6;
 
-/// The exact comparison for one query vector.
+/// The exact comparison for the query vectors of a search, one after the other.
 pub(super) struct Comparison<'a> {
     /// The vectors of each segment.
-    pub(super) columns: &'a [Option<&'a VectorColumn>],
-    pub(super) spec: &'a SearchSpec,
-    pub(super) query: &'a QueryVector,
-    pub(super) prefetch: Prefetch<'a>,
-    pub(super) cancel: &'a Cancel,
+    columns: &'a [Option<&'a VectorColumn>],
+    spec: &'a SearchSpec,
+    prefetch: Prefetch<'a>,
+    cancel: &'a Cancel,
+    /// The outcome of each segment. This and the following lists are reused for each query vector.
+    outcomes: Vec<Outcome>,
+    /// The candidates of each segment, if their margins are assumed.
+    assumed: Vec<Option<AssumedList>>,
+    /// The other candidates that have not been compared.
+    open: Vec<Open>,
+    /// The best rows so far, with their segments.
+    known: Vec<(usize, RankedNeighbor)>,
+    /// The candidates that are compared next, ordered by segment.
+    round: Vec<Open>,
+    /// The position of each of those in its column.
+    positions: Vec<u32>,
+    /// The exact distance of each of those.
+    distances: Vec<f32>,
 }
 
 /// The result of rescoring one segment's candidates.
@@ -41,6 +54,8 @@ pub(super) struct Outcome {
     pub(super) hits: Vec<RankedNeighbor>,
     /// Number of vectors that were compared.
     pub(super) compared: u64,
+    /// The segment's share of the hits, if it was searched only for that many.
+    pub(super) share: Option<usize>,
     /// Set if estimates were so far off that rows which the index left out may be hits: the least
     /// distance of those rows.
     pub(super) left_out_from: Option<f32>,
@@ -147,25 +162,89 @@ impl AssumedList {
     }
 }
 
-impl Comparison<'_> {
-    /// Takes the candidates of each segment, and returns an outcome for each.
-    pub(super) fn run(&self, lists: Vec<CandidateList>) -> Result<Vec<Outcome>, SegmentError> {
-        let (k, within) = (self.spec.top_k, self.spec.within);
-        let mut outcomes: Vec<Outcome> = lists.iter().map(|_| Outcome::default()).collect();
-        let mut known = Vec::with_capacity(lists.iter().map(CandidateList::len).sum());
-        let mut open = Vec::new();
-        let mut assumed = Vec::with_capacity(lists.len());
-        for (segment, list) in lists.into_iter().enumerate() {
+impl<'a> Comparison<'a> {
+    pub(super) fn new(
+        columns: &'a [Option<&'a VectorColumn>],
+        spec: &'a SearchSpec,
+        prefetch: Prefetch<'a>,
+        cancel: &'a Cancel,
+    ) -> Self {
+        Self {
+            columns,
+            spec,
+            prefetch,
+            cancel,
+            outcomes: columns.iter().map(|_| Outcome::default()).collect(),
+            assumed: Vec::new(),
+            open: Vec::new(),
+            known: Vec::new(),
+            round: Vec::new(),
+            positions: Vec::new(),
+            distances: Vec::new(),
+        }
+    }
+
+    /// Takes the candidates that each segment has for a query vector, and returns an outcome for each.
+    pub(super) fn run(
+        &mut self,
+        query: &QueryVector,
+        lists: impl Iterator<Item = CandidateList>,
+    ) -> Result<&[Outcome], SegmentError> {
+        let k = self.spec.top_k;
+        self.begin(lists);
+        let radius = match self.spec.within.to {
+            Bound::Included(end) | Bound::Excluded(end) => end,
+            Bound::Unbounded => f32::INFINITY,
+        };
+        let mut size = k.max(FIRST_ROUND_MIN);
+        let limits = loop {
+            self.cancel.check()?;
+            let bound = keep_best(&mut self.known, k);
+            let limits = Limits { bound, radius };
+            self.choose_round(limits, size);
+            if self.round.is_empty() {
+                break limits;
+            }
+            let compared = self.compare_round(query);
+            compared.map_err(|error| self.fetching_ahead(error, size))?;
+            self.rank_round();
+            size = size.saturating_mul(2);
+        };
+
+        for (outcome, list) in self.outcomes.iter_mut().zip(&self.assumed) {
+            outcome.left_out_from = list.as_ref().and_then(|it| it.left_out_from(limits));
+        }
+        for &(segment, hit) in &self.known {
+            let hits = &mut self.outcomes[segment].hits;
+            if hits.len() < k {
+                hits.push(hit);
+            }
+        }
+        Ok(&self.outcomes)
+    }
+
+    /// Replaces the candidates of the previous query vector.
+    fn begin(&mut self, lists: impl Iterator<Item = CandidateList>) {
+        self.known.clear();
+        self.open.clear();
+        self.assumed.clear();
+        for ((segment, list), outcome) in lists.enumerate().zip(&mut self.outcomes) {
+            outcome.hits.clear();
+            outcome.hits.reserve(list.len().min(self.spec.top_k));
+            outcome.compared = 0;
+            outcome.share = list.share;
+            self.known.reserve(list.len());
             let in_range = list.compared.into_iter();
-            let in_range = in_range.filter(|it| within.contains(it.neighbor.distance));
-            known.extend(in_range.map(|hit| (segment, hit)));
+            let in_range = in_range.filter(|it| self.spec.within.contains(it.neighbor.distance));
+            self.known.extend(in_range.map(|hit| (segment, hit)));
             let Some(reach) = list.reach else {
                 let estimated = list.estimated.into_iter();
-                open.extend(estimated.map(|estimate| Open { segment, estimate }));
-                assumed.push(None);
+                self.open
+                    .extend(estimated.map(|estimate| Open { segment, estimate }));
+                self.assumed.push(None);
                 continue;
             };
-            assumed.push(Some(AssumedList {
+            self.assumed.push(Some(AssumedList {
                 estimated: list.estimated,
                 reach,
                 compared: 0,
@@ -173,78 +252,92 @@ impl Comparison<'_> {
                 least: f32::NEG_INFINITY,
             }));
         }
-        let radius = match within.to {
-            Bound::Included(end) | Bound::Excluded(end) => end,
-            Bound::Unbounded => f32::INFINITY,
-        };
-
-        let mut size = k.max(FIRST_ROUND_MIN);
-        let mut round: Vec<Open> = Vec::new();
-        let limits = loop {
-            self.cancel.check()?;
-            let bound = keep_best(&mut known, k);
-            let limits = Limits { bound, radius };
-            round.clear();
-            round.extend(open.drain(..).filter(|it| !limits.rule_out(it.estimate)));
-            for (segment, list) in assumed.iter().enumerate() {
-                let next = list.iter().flat_map(|it| it.open(limits)).take(size);
-                round.extend(next.map(|estimate| Open { segment, estimate }));
-            }
-            if round.is_empty() {
-                break limits;
-            }
-            // IVF lists name thousands of candidates, most of which the first rounds rule out. So only
-            // those of each round are sorted.
-            if round.len() > size {
-                round.select_nth_unstable_by(size, Open::cmp_by_estimate);
-                open.extend(
-                    round
-                        .drain(size..)
-                        .filter(|it| assumed[it.segment].is_none()),
-                );
-            }
-            round.sort_unstable_by(Open::cmp_by_estimate);
-            // When reading by ranges, sort by row so that the rows of a block are adjacent. Rows of
-            // mapped files, which include those of graphs, stay in the order of their estimates.
-            round.sort_by_key(|it| {
-                let is_ranged = self.columns[it.segment].is_some_and(VectorColumn::is_windowed);
-                (it.segment, is_ranged.then_some(it.estimate.row))
-            });
-            let distances = self.distances(&round);
-            let distances = distances.map_err(|error| self.fetching_ahead(error, &open, size))?;
-            for (&Open { segment, estimate }, distance) in round.iter().zip(distances) {
-                let least = match &mut assumed[segment] {
-                    Some(list) => list.advance(distance),
-                    None => estimate.distance - estimate.margin,
-                };
-                outcomes[segment].compared += 1;
-                if within.contains(distance) {
-                    let row = estimate.row;
-                    known.push((
-                        segment,
-                        RankedNeighbor::new(Neighbor { row, distance }, least),
-                    ));
-                }
-            }
-            size = size.saturating_mul(2);
-        };
-
-        for (outcome, list) in outcomes.iter_mut().zip(assumed) {
-            outcome.left_out_from = list.and_then(|it| it.left_out_from(limits));
-        }
-        for (segment, hit) in known {
-            let hits = &mut outcomes[segment].hits;
-            if hits.len() < k {
-                hits.push(hit);
-            }
-        }
-        Ok(outcomes)
     }
 
-    /// Adds the blocks of the best `open` candidates to those that a round of this size lacks.
-    fn fetching_ahead(&self, error: SegmentError, open: &[Open], size: usize) -> SegmentError {
+    /// Chooses the `size` most promising candidates that are not ruled out.
+    fn choose_round(&mut self, limits: Limits, size: usize) {
+        let Self {
+            columns,
+            assumed,
+            open,
+            round,
+            ..
+        } = self;
+        round.clear();
+        round.extend(open.drain(..).filter(|it| !limits.rule_out(it.estimate)));
+        for (segment, list) in assumed.iter().enumerate() {
+            let next = list.iter().flat_map(|it| it.open(limits)).take(size);
+            round.extend(next.map(|estimate| Open { segment, estimate }));
+        }
+        // IVF lists name thousands of candidates, most of which the first rounds rule out. So only
+        // those of each round are sorted.
+        if round.len() > size {
+            round.select_nth_unstable_by(size, Open::cmp_by_estimate);
+            let later = round.drain(size..);
+            open.extend(later.filter(|it| assumed[it.segment].is_none()));
+        }
+        // When reading by ranges, sort by row so that the rows of a block are adjacent. Rows of
+        // mapped files, which include those of graphs, stay in the order of their estimates.
+        round.sort_unstable_by(|a, b| {
+            a.segment.cmp(&b.segment).then_with(|| {
+                if columns[a.segment].is_some_and(VectorColumn::is_windowed) {
+                    a.estimate.row.cmp(&b.estimate.row)
+                } else {
+                    a.cmp_by_estimate(b)
+                }
+            })
+        });
+    }
+
+    /// Computes the exact distances of the round.
+    fn compare_round(&mut self, query: &QueryVector) -> Result<(), SegmentError> {
+        let no_vector =
+            || SegmentError::Internal("an index found a row without a vector".to_owned());
+        self.positions.clear();
+        self.positions.reserve(self.round.len());
+        for candidate in &self.round {
+            let column = self.columns[candidate.segment];
+            let position = column.and_then(|it| it.position(candidate.estimate.row));
+            self.positions.push(position.ok_or_else(no_vector)?);
+        }
+        let mut left = &self.positions[..];
+        let columns = self.columns;
+        let parts = self.round.chunk_by(|a, b| a.segment == b.segment);
+        let parts = parts.filter_map(move |part| {
+            Some((columns[part[0].segment]?, left.split_off(..part.len())?))
+        });
+        for (column, positions) in parts.clone() {
+            column.prefetch(positions.iter().copied(), self.prefetch);
+        }
+        self.distances.clear();
+        all(parts.map(|(column, positions)| {
+            let distances = column.distances(query, self.spec.metric, positions)?;
+            self.distances.extend(distances);
+            Ok(())
+        }))?;
+        Ok(())
+    }
+
+    /// Adds the rows of the round to the known ones.
+    fn rank_round(&mut self) {
+        for (&Open { segment, estimate }, &distance) in self.round.iter().zip(&self.distances) {
+            let least = match &mut self.assumed[segment] {
+                Some(list) => list.advance(distance),
+                None => estimate.distance - estimate.margin,
+            };
+            self.outcomes[segment].compared += 1;
+            if self.spec.within.contains(distance) {
+                let row = estimate.row;
+                let hit = RankedNeighbor::new(Neighbor { row, distance }, least);
+                self.known.push((segment, hit));
+            }
+        }
+    }
+
+    /// Adds the blocks of the best open candidates to those that a round of this size lacks.
+    fn fetching_ahead(&self, error: SegmentError, size: usize) -> SegmentError {
         error.with_blocks(|missing| {
-            let mut next = open.to_vec();
+            let mut next = self.open.clone();
             next.sort_unstable_by(Open::cmp_by_estimate);
             for candidate in next.iter().take(2 * size + FETCHED_AHEAD) {
                 if let Some(column) = self.columns[candidate.segment] {
@@ -252,30 +345,6 @@ impl Comparison<'_> {
                 }
             }
         })
-    }
-
-    /// The exact distances of candidates that are ordered by segment.
-    fn distances(&self, round: &[Open]) -> Result<Vec<f32>, SegmentError> {
-        let no_vector =
-            || SegmentError::Internal("an index found a row without a vector".to_owned());
-        let mut parts = Vec::new();
-        for part in round.chunk_by(|a, b| a.segment == b.segment) {
-            let column = self.columns[part[0].segment].ok_or_else(no_vector)?;
-            let positions = part.iter().map(|c| column.position(c.estimate.row));
-            let positions: Option<Vec<u32>> = positions.collect();
-            parts.push((column, positions.ok_or_else(no_vector)?));
-        }
-        let mapped = parts.iter().filter(|(column, _)| !column.is_windowed());
-        let mapped = mapped.map(|(column, positions)| Ok((column.data()?, positions)));
-        let mapped = mapped.collect::<Result<Vec<_>, SegmentError>>()?;
-        (self.prefetch)(&mut mapped.iter().flat_map(|(data, positions)| {
-            positions.iter().map(move |at| data.row_bytes(*at as usize))
-        }));
-        let query = self.query;
-        let metric = self.spec.metric;
-        let distances = parts.iter();
-        let distances = distances.map(|(column, at)| column.distances(query, metric, at));
-        Ok(all(distances)?.concat())
     }
 }
 

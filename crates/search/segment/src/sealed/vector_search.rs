@@ -130,19 +130,14 @@ impl<'a> VectorSearch<'a> {
         }
         let mut found = CandidateList::from(found);
         if found.len() > Candidates::count_max(k) {
-            let alone = Comparison {
-                columns: &[Some(self.column)],
-                spec: self.spec,
-                query,
-                prefetch,
-                cancel: self.cancel,
-            };
-            let outcome = alone.run(vec![found])?.pop().unwrap_or_default();
+            let columns = [Some(self.column)];
+            let mut alone = Comparison::new(&columns, self.spec, prefetch, self.cancel);
+            let outcome = &alone.run(query, std::iter::once(found))?[0];
             self.count(Method::Skipped, outcome.compared);
             if outcome.left_out_from.is_some() {
                 return Ok(self.nearest(query, k)?.into());
             }
-            found = outcome.hits.into();
+            found = outcome.hits.clone().into();
         }
         found.share = beam.map(|beam| beam.share);
         Ok(found)
