@@ -108,7 +108,7 @@ pub fn placeholder(input: &[u8]) {
     };
     let field = &FIELDS[usize::from(which) % FIELDS.len()];
     let bytes = edits::file(&GROUP, input, |_| {});
-    if let Ok(queries) = placeholders::decode(&bytes, field) {
+    if let Ok(queries) = placeholders::decode(&bytes.into(), field) {
         for query in queries {
             assert_eq!(DataType::Vector(query.data_type()), field.data_type);
             if let Some(dim) = field.dim {

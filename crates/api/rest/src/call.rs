@@ -18,9 +18,9 @@ use crate::{
     service::Shared,
 };
 
-/// Up to this size, JSON and messages are converted on the request's task, which takes
-/// microseconds. Larger ones go to the CPU pool.
-const INLINE_BYTES: usize = 8 << 10;
+/// Up to this size, JSON and messages are converted on the request's task, which takes a fraction of a
+/// millisecond. That includes a query vector of 1,536 dimensions. Larger ones go to the CPU pool.
+const INLINE_BYTES: usize = 40 << 10;
 
 /// A request to the REST API.
 pub(crate) struct Call {

@@ -95,18 +95,6 @@ fn tree_bytes(value: &str) -> usize {
     bytes
 }
 
-/// The text of one member of an object, if the object has it, by the rules of [`parser`].
-pub(crate) fn member<'a>(text: &'a str, name: &str) -> Result<Option<&'a str>, Refusal> {
-    let mut found = None;
-    each_member(text, |key, value| {
-        if keys::is_same(name, &key) && value != "null" {
-            found = Some(value);
-        }
-        Ok(())
-    })?;
-    Ok(found)
-}
-
 /// A key-value pair in the form in which responses list settings.
 #[derive(Deserialize)]
 struct Listed {

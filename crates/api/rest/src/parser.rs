@@ -23,6 +23,47 @@ pub(crate) fn parse<'de, T: Deserialize<'de>>(text: &'de str) -> Result<T, Refus
     T::deserialize(Text(text.trim_ascii()))
 }
 
+/// Where a value is in the text of its request. Rows and vectors are read from there once their schema is
+/// known, without another pass over the rest.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Span {
+    address: usize,
+    len: usize,
+}
+
+impl Span {
+    /// The text of the value.
+    ///
+    /// # Panics
+    /// If the value was not parsed from `request`.
+    pub(crate) fn text(self, request: &[u8]) -> Result<&str, Refusal> {
+        json::text(&request[self.address - request.as_ptr().addr()..][..self.len])
+    }
+}
+
+impl<'de> Deserialize<'de> for Span {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_ignored_any(SpanVisitor)
+    }
+}
+
+struct SpanVisitor;
+
+impl<'de> Visitor<'de> for SpanVisitor {
+    type Value = Span;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the text of a value")
+    }
+
+    fn visit_borrowed_str<E>(self, text: &'de str) -> Result<Span, E> {
+        Ok(Span {
+            address: text.as_ptr().addr(),
+            len: text.len(),
+        })
+    }
+}
+
 /// The text of one value.
 struct Text<'de>(&'de str);
 
@@ -74,9 +115,9 @@ impl<'de> Deserializer<'de> for Text<'de> {
         }
     }
 
-    /// Skips a value. Its syntax was already checked with the enclosing object.
+    /// Passes on the text of a value, for a [`Span`]. Its syntax was already checked with the enclosing object.
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {
-        visitor.visit_unit()
+        visitor.visit_borrowed_str(self.0)
     }
 
     as_json! {

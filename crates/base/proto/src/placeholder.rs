@@ -20,7 +20,7 @@ use crate::{
 /// [`Code::InvalidArgument`]: the bytes are no such message, there are no or too many queries, the
 /// type or dimension differs from the field's, or an element is NaN or infinite.
 /// [`Code::Unsupported`]: integers.
-pub fn decode(bytes: &[u8], field: &FieldSchema) -> Result<Vec<QueryVector>, Failure> {
+pub fn decode(bytes: &Bytes, field: &FieldSchema) -> Result<Vec<QueryVector>, Failure> {
     let (number, values) = queries(bytes)?;
     vectors(number, &values, field)
 }
@@ -38,7 +38,7 @@ pub struct ArrayQueries {
 ///
 /// # Errors
 /// As for [`decode`]; also for a list without vectors, or with too many.
-pub fn vectors_or_lists(bytes: &[u8], element: &FieldSchema) -> Result<ArrayQueries, Failure> {
+pub fn vectors_or_lists(bytes: &Bytes, element: &FieldSchema) -> Result<ArrayQueries, Failure> {
     let (number, values) = queries(bytes)?;
     let of_lists = list_type(number);
     let queries = match of_lists {
@@ -119,7 +119,7 @@ pub enum Queries {
 ///
 /// # Errors
 /// As for [`decode`] and [`texts`].
-pub fn vectors_or_texts(bytes: &[u8], field: &FieldSchema) -> Result<Queries, Failure> {
+pub fn vectors_or_texts(bytes: &Bytes, field: &FieldSchema) -> Result<Queries, Failure> {
     let (number, values) = queries(bytes)?;
     match PlaceholderType::try_from(number) {
         Ok(PlaceholderType::VarChar) => to_texts(values, field).map(Queries::Texts),
@@ -161,7 +161,7 @@ fn vectors(
 /// # Errors
 /// [`Code::InvalidArgument`]: the bytes are no such message, there are no or too many queries, or
 /// they are not texts, or longer than those of a field.
-pub fn texts(bytes: &[u8], field: &FieldSchema) -> Result<Vec<String>, Failure> {
+pub fn texts(bytes: &Bytes, field: &FieldSchema) -> Result<Vec<String>, Failure> {
     let (number, values) = queries(bytes)?;
     if PlaceholderType::try_from(number) != Ok(PlaceholderType::VarChar) {
         let given = vector_type(number, field)?;
@@ -197,9 +197,10 @@ fn to_texts(values: Vec<Bytes>, field: &FieldSchema) -> Result<Vec<String>, Fail
     texts.collect()
 }
 
-/// Decodes a `PlaceholderGroup` into its placeholder type number and the bytes of each query.
-fn queries(bytes: &[u8]) -> Result<(i32, Vec<Bytes>), Failure> {
-    let mut group = PlaceholderGroup::decode(bytes).map_err(|e| {
+/// Decodes a `PlaceholderGroup` into its placeholder type number and the bytes of each query, which
+/// are not copied.
+fn queries(bytes: &Bytes) -> Result<(i32, Vec<Bytes>), Failure> {
+    let mut group = PlaceholderGroup::decode(bytes.clone()).map_err(|e| {
         Failure::invalid(format!(
             "placeholder_group: not a PlaceholderGroup message: {e}"
         ))
@@ -304,7 +305,7 @@ mod tests {
     use super::*;
     use crate::testing::field;
 
-    fn group(number: i32, values: Vec<Vec<u8>>) -> Vec<u8> {
+    fn group(number: i32, values: Vec<Vec<u8>>) -> Bytes {
         PlaceholderGroup {
             placeholders: vec![PlaceholderValue {
                 tag: "$0".to_owned(),
@@ -314,6 +315,7 @@ mod tests {
             }],
         }
         .encode_to_vec()
+        .into()
     }
 
     fn f32_bytes(values: &[f32]) -> Vec<u8> {
@@ -322,7 +324,8 @@ mod tests {
 
     #[track_caller]
     fn refused(bytes: &[u8], data_type: DataType, code: Code, expect: &str) {
-        let failure = decode(bytes, &field(data_type)).expect_err("refused");
+        let bytes = Bytes::copy_from_slice(bytes);
+        let failure = decode(&bytes, &field(data_type)).expect_err("refused");
         assert_eq!(failure.code, code, "{failure}");
         assert!(failure.message.contains(expect), "{failure}");
     }
@@ -562,7 +565,7 @@ mod tests {
         #[test]
         fn random_bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..200), number in 0..320, each in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..40), 0..3)) {
             for data_type in DataType::all() {
-                drop(decode(&bytes, &field(data_type.clone())));
+                drop(decode(&bytes.clone().into(), &field(data_type.clone())));
                 drop(vectors_or_lists(&group(number, each.clone()), &field(data_type.clone())));
                 drop(decode(&group(number, each.clone()), &field(data_type)));
             }

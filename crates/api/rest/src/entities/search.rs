@@ -12,7 +12,7 @@ use holdfast_proto::{
 use holdfast_runtime::Reservation;
 use holdfast_types::{limits::MAX_HYBRID_REQUESTS, spelling};
 use schemars::JsonSchema;
-use serde::{Deserialize, de::IgnoredAny};
+use serde::Deserialize;
 
 use crate::{
     call::Call,
@@ -29,6 +29,7 @@ use crate::{
     grpc::{Encoded, Rpc},
     json::{self, Raw},
     keys,
+    parser::Span,
     refusal::Refusal,
 };
 
@@ -72,9 +73,9 @@ pub(crate) struct Search {
     #[serde(default)]
     partition_names: Vec<String>,
     /// Query vectors: lists of numbers or base64, and sparse vectors as objects. For `MAX_SIM`, lists of them.
-    #[serde(default, rename = "data")]
+    #[serde(default)]
     #[schemars(with = "Vec<serde_json::Value>")]
-    _data: Option<IgnoredAny>,
+    data: Option<Span>,
     /// Primary keys whose vectors are searched for, in place of `data`.
     #[serde(default)]
     ids: Raw,
@@ -178,7 +179,7 @@ pub(crate) async fn search(call: Call, request: Search) -> Result<RowsReply, Ref
             let primary = primary(&schema)?.clone();
             let text = call.text.clone();
             let keys = call.compute(text.len(), move || {
-                match json::member(json::text(&text)?, "data")? {
+                match request.data.map(|it| it.text(&text)).transpose()? {
                     Some(data) if !keys::asks_for_nothing(data) => {
                         Err(Refusal::invalid("data and ids: give one of them"))
                     }
@@ -194,8 +195,8 @@ pub(crate) async fn search(call: Call, request: Search) -> Result<RowsReply, Ref
             let text = call.text.clone();
             let memory = Arc::clone(&call.memory);
             let vectors = call.compute(text.len(), move || {
-                let data = json::member(json::text(&text)?, "data")?;
-                let data = data.ok_or_else(|| Refusal::missing("data"))?;
+                let data = request.data.ok_or_else(|| Refusal::missing("data"))?;
+                let data = data.text(&text)?;
                 let queries = match queries {
                     // The proxy chooses the fields for texts.
                     Err(_) if may_be_texts && has_strings(data) => Queries::Texts,
@@ -291,9 +292,8 @@ pub(crate) struct HybridSearch {
 #[serde(rename_all = "camelCase")]
 struct PartSearch {
     /// Query vectors, as for a search.
-    #[serde(rename = "data")]
     #[schemars(with = "Vec<serde_json::Value>")]
-    _data: IgnoredAny,
+    data: Span,
     /// The vector field.
     #[serde(default)]
     anns_field: String,
@@ -346,16 +346,15 @@ pub(crate) async fn hybrid(call: Call, request: HybridSearch) -> Result<RowsRepl
             request.search.len()
         )));
     }
-    let mut types = Vec::with_capacity(request.search.len());
+    let mut parts = Vec::with_capacity(request.search.len());
     for (i, part) in request.search.iter().enumerate() {
         let queries = queries_of(&schema, &part.anns_field);
-        types.push(queries.map_err(|refusal| refusal.within(format_args!("search[{i}]")))?);
+        let queries = queries.map_err(|refusal| refusal.within(format_args!("search[{i}]")))?;
+        parts.push((queries, part.data));
     }
     let text = call.text.clone();
     let memory = Arc::clone(&call.memory);
-    let vectors = call.compute(text.len(), move || {
-        part_vectors(&types, json::text(&text)?, &memory)
-    });
+    let vectors = call.compute(text.len(), move || part_vectors(&parts, &text, &memory));
     let mut requests = Vec::with_capacity(request.search.len());
     for (part, vectors) in request.search.iter().zip(vectors.await?) {
         requests.push(milvus::SearchRequest {

@@ -10,7 +10,7 @@ use holdfast_proto::{
 use holdfast_types::{VectorType, schema::struct_field_name, shadow::DEFAULT_ANNS_FIELD};
 use prost::Message;
 
-use crate::{json, memory::Memory, refusal::Refusal, scalar, vector};
+use crate::{json, memory::Memory, parser::Span, refusal::Refusal, scalar, vector};
 
 /// The overhead of a query vector beyond its bytes.
 const ENTRY_BYTES: usize = 64;
@@ -117,20 +117,16 @@ pub(super) fn has_strings(data: &str) -> bool {
 
 /// The query vectors of each search in a hybrid search.
 pub(super) fn part_vectors(
-    types: &[Queries],
-    text: &str,
+    parts: &[(Queries, Span)],
+    request: &[u8],
     memory: &Memory,
 ) -> Result<Vec<bytes::Bytes>, Refusal> {
-    let mut used = text.len();
-    let mut vectors = Vec::with_capacity(types.len());
-    let searches = json::member(text, "search")?.unwrap_or("[]");
-    json::each_item(searches, |i, search| {
-        let data = json::member(search, "data")?.unwrap_or("[]");
-        let group = placeholders(types[i], data, memory, &mut used);
-        vectors.push(group.map_err(|refusal| refusal.within(format_args!("search[{i}]")))?);
-        Ok(())
-    })?;
-    Ok(vectors)
+    let mut used = request.len();
+    let vectors = parts.iter().enumerate().map(|(i, (queries, data))| {
+        let group = placeholders(*queries, data.text(request)?, memory, &mut used);
+        group.map_err(|refusal| refusal.within(format_args!("search[{i}]")))
+    });
+    vectors.collect()
 }
 
 /// Query vectors in gRPC form. Adds their size to `used`, as far as the memory of the request

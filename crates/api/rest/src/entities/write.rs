@@ -20,7 +20,8 @@ use crate::{
     caller::Int64,
     entities::{cell, columns, primary, schema, templates},
     grpc::{Encoded, Rpc},
-    json::{self, Raw},
+    json::Raw,
+    parser::Span,
     refusal::Refusal,
     reply::{self, Done, Reply},
 };
@@ -39,9 +40,8 @@ pub(crate) struct Rows {
     #[serde(default)]
     partition_name: String,
     /// Objects with a value for each field, and dynamic keys.
-    #[serde(rename = "data")]
     #[schemars(with = "Vec<serde_json::Map<String, serde_json::Value>>")]
-    _data: serde::de::IgnoredAny,
+    data: Span,
     /// Upserts only: fields that are left out keep their values.
     #[serde(default)]
     partial_update: bool,
@@ -217,7 +217,7 @@ async fn write<C: Rpc<Answer = milvus::MutationResult> + 'static>(
     // waiting.
     memory.reserve(text.len()).await?;
     let encoded = call.compute(text.len(), move || {
-        let data = json::member(json::text(&text)?, "data")?.unwrap_or("[]");
+        let data = rows.data.text(&text)?;
         let columns = columns::read(&schema, form, data, &memory, text.len())?;
         let encoded = Encoded::new(&request(rows, columns))?;
         memory.set(text.len() + encoded.len());

@@ -16,16 +16,18 @@ use serde_json::value::RawValue;
 /// The first error of `each`, or a JSON parse error.
 pub fn each_item<'a, E: From<serde_json::Error>>(
     text: &'a str,
-    each: impl FnMut(usize, &'a str) -> Result<(), E>,
+    mut each: impl FnMut(usize, &'a str) -> Result<(), E>,
 ) -> Result<(), E> {
     let mut refused = None;
-    let mut reader = serde_json::Deserializer::from_str(text);
-    let items = Items {
-        each,
-        refused: &mut refused,
-    };
-    let done = reader.deserialize_seq(items).and_then(|()| reader.end());
+    let done = read_items(text, &mut |at, item| goes_on(each(at, item), &mut refused));
     refused.map_or_else(|| Ok(done?), Err)
+}
+
+/// The body of [`each_item`]. It is not generic, so that the parser is compiled once, in this crate.
+fn read_items<'a>(text: &'a str, each: EachItem<'_, 'a>) -> Result<(), serde_json::Error> {
+    let mut reader = serde_json::Deserializer::from_str(text);
+    reader.deserialize_seq(Items(each))?;
+    reader.end()
 }
 
 /// Calls `each` with the members of an object: keys without quotes, values as text.
@@ -34,16 +36,20 @@ pub fn each_item<'a, E: From<serde_json::Error>>(
 /// The first error of `each`, or a JSON parse error.
 pub fn each_member<'a, E: From<serde_json::Error>>(
     text: &'a str,
-    each: impl FnMut(Cow<'a, str>, &'a str) -> Result<(), E>,
+    mut each: impl FnMut(Cow<'a, str>, &'a str) -> Result<(), E>,
 ) -> Result<(), E> {
     let mut refused = None;
-    let mut reader = serde_json::Deserializer::from_str(text);
-    let members = Members {
-        each,
-        refused: &mut refused,
-    };
-    let done = reader.deserialize_map(members).and_then(|()| reader.end());
+    let done = read_members(text, &mut |key, value| {
+        goes_on(each(key, value), &mut refused)
+    });
     refused.map_or_else(|| Ok(done?), Err)
+}
+
+/// The body of [`each_member`], which is not generic either.
+fn read_members<'a>(text: &'a str, each: EachMember<'_, 'a>) -> Result<(), serde_json::Error> {
+    let mut reader = serde_json::Deserializer::from_str(text);
+    reader.deserialize_map(Members(each))?;
+    reader.end()
 }
 
 /// Adds a list of numbers to `numbers`. Returns how many there were.
@@ -51,11 +57,32 @@ pub fn each_member<'a, E: From<serde_json::Error>>(
 /// # Errors
 /// The text is not a list of finite numbers, or longer than any vector.
 pub fn floats(text: &str, numbers: &mut Vec<f32>) -> Result<usize, serde_json::Error> {
+    // The standard library parses a long number several times as fast as `serde_json` does.
+    let list = text.trim_ascii().strip_prefix('[');
+    let list = list.and_then(|it| it.strip_suffix(']'));
+    let list = list.ok_or_else(|| no_number(text))?;
+    if list.trim_ascii().is_empty() {
+        return Ok(0);
+    }
     let before = numbers.len();
-    let mut reader = serde_json::Deserializer::from_str(text);
-    reader.deserialize_seq(Floats(numbers))?;
-    reader.end()?;
+    for item in list.split(',').map(str::trim_ascii) {
+        #[expect(clippy::cast_possible_truncation, reason = "rounds as SDKs do")]
+        let number = item.parse::<f64>().map_err(|_| no_number(item))? as f32;
+        if numbers.len() - before == MAX_BINARY_DIM as usize {
+            return Err(Error::custom("there are more numbers than any vector has"));
+        }
+        if !number.is_finite() {
+            return Err(Error::custom("a number is out of the range of float"));
+        }
+        numbers.push(number);
+    }
     Ok(numbers.len() - before)
+}
+
+fn no_number(found: &str) -> serde_json::Error {
+    Error::custom(format_args!(
+        "expected a list of numbers, but found `{found:.40}`"
+    ))
 }
 
 /// A string without its quotes, or any other value as it is written.
@@ -109,91 +136,60 @@ fn only_member(value: &str) -> Option<(Cow<'_, str>, &str)> {
     last.filter(|_| read.is_ok() && count == 1)
 }
 
-struct Items<'r, F, E> {
-    each: F,
-    refused: &'r mut Option<E>,
-}
+/// Takes an element of a list with its position, and returns whether reading goes on.
+type EachItem<'f, 'a> = &'f mut dyn FnMut(usize, &'a str) -> bool;
+/// Takes a key with its value, and returns whether reading goes on.
+type EachMember<'f, 'a> = &'f mut dyn FnMut(Cow<'a, str>, &'a str) -> bool;
 
-impl<'de, E, F: FnMut(usize, &'de str) -> Result<(), E>> Visitor<'de> for Items<'_, F, E> {
+struct Items<'f, 'a>(EachItem<'f, 'a>);
+
+impl<'de> Visitor<'de> for Items<'_, 'de> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a list")
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(mut self, mut list: A) -> Result<(), A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<(), A::Error> {
         let mut position = 0;
         while let Some(item) = list.next_element::<&'de RawValue>()? {
-            let done = (self.each)(position, item.get());
-            keep(self.refused, done)?;
+            if !self.0(position, item.get()) {
+                return Err(Error::custom("refused"));
+            }
             position += 1;
         }
         Ok(())
     }
 }
 
-struct Members<'r, F, E> {
-    each: F,
-    refused: &'r mut Option<E>,
-}
+struct Members<'f, 'a>(EachMember<'f, 'a>);
 
 /// A string, which is copied only if it has escapes.
 #[derive(Deserialize)]
 struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 
-impl<'de, E, F: FnMut(Cow<'de, str>, &'de str) -> Result<(), E>> Visitor<'de>
-    for Members<'_, F, E>
-{
+impl<'de> Visitor<'de> for Members<'_, 'de> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an object")
     }
 
-    fn visit_map<A: MapAccess<'de>>(mut self, mut object: A) -> Result<(), A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<(), A::Error> {
         while let Some((Text(key), value)) = object.next_entry::<Text<'de>, &'de RawValue>()? {
-            let done = (self.each)(key, value.get());
-            keep(self.refused, done)?;
+            if !self.0(key, value.get()) {
+                return Err(Error::custom("refused"));
+            }
         }
         Ok(())
     }
 }
 
-/// Saves a callback's error in `refused`, because the serde error that aborts the parse can carry
-/// only a message.
-fn keep<R, E: Error>(refused: &mut Option<R>, done: Result<(), R>) -> Result<(), E> {
-    done.map_err(|refusal| {
-        *refused = Some(refusal);
-        E::custom("refused")
-    })
-}
-
-struct Floats<'n>(&'n mut Vec<f32>);
-
-impl<'de> Visitor<'de> for Floats<'_> {
-    type Value = ();
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a list of numbers")
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<(), A::Error> {
-        let end = self.0.len() + MAX_BINARY_DIM as usize;
-        while let Some(number) = list.next_element::<f64>()? {
-            #[expect(clippy::cast_possible_truncation, reason = "rounds as SDKs do")]
-            let number = number as f32;
-            if self.0.len() == end {
-                return Err(A::Error::custom(
-                    "there are more numbers than any vector has",
-                ));
-            }
-            if !number.is_finite() {
-                return Err(A::Error::custom("a number is out of the range of float"));
-            }
-            self.0.push(number);
-        }
-        Ok(())
-    }
+/// Whether a callback has succeeded. Its error is saved in `refused`, because the serde error that aborts
+/// the parse can carry only a message.
+fn goes_on<E>(done: Result<(), E>, refused: &mut Option<E>) -> bool {
+    *refused = done.err();
+    refused.is_none()
 }
 
 #[cfg(test)]

@@ -44,7 +44,10 @@ pub(super) fn max_sim_params(params: &Params) -> Result<MaxSimParams, Failure> {
 }
 
 /// Decodes the queries for a field with arrays of vectors.
-pub(super) fn queries(bytes: &[u8], plan: &SearchPlan) -> Result<Vec<QueryVector>, Failure> {
+pub(super) fn queries(
+    bytes: &bytes::Bytes,
+    plan: &SearchPlan,
+) -> Result<Vec<QueryVector>, Failure> {
     let given = placeholder::vectors_or_lists(bytes, &plan.field.element())?;
     let problem = match (plan.metric.is_max_sim(), given.are_lists) {
         (true, true) | (false, false) => return Ok(given.queries),
