@@ -202,6 +202,8 @@ def test_data_that_needed_logins_is_not_opened_by_a_restart_or_a_restore(protect
     for what in ("cluster", "collection books"):
         with pytest.raises(RuntimeError, match=r"auth\.enabled = false"):
             new.restore(what, "b")
+    with pytest.raises(RuntimeError, match=r"auth\.enabled = false"):
+        new.run("backup", "verify", str(old.folder / "b"), "--restore")
     with closing(MilvusClient(new.server.uri)) as client:
         assert client.list_collections() == []
 
