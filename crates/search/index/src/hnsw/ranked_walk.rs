@@ -21,7 +21,7 @@ use super::{
 use crate::{
     kernel::{
         lookup::{Bounds, ROWS},
-        prefetch, prefetch_in_parts, with_wide_vectors,
+        prefetch, prefetch_ends, prefetch_in_parts, with_wide_vectors,
     },
     search::{Cancel, Cancelled},
 };
@@ -138,12 +138,16 @@ impl<'a, D: NodeDistance> RankedWalk<'a, D> {
                 }
                 prefetch(unfetched);
                 unfetched = self.blocks.memory_of(node);
+                // This translates the addresses of the node, for which each part would otherwise wait.
+                prefetch_ends(unfetched);
             }
-            let mut prefetch_part = prefetch_in_parts(unfetched, PREFETCH_PARTS);
-            prefetch_part();
             let Some(node) = self.waiting.pop_front() else {
                 return Ok(());
             };
+            if self.waiting.is_empty() {
+                prefetch(std::mem::take(&mut unfetched));
+            }
+            let mut prefetch_part = prefetch_in_parts(unfetched, PREFETCH_PARTS);
             self.expanded += 1;
             let distance = self.distance.distance(node);
             beam.offer(Candidate { distance, node });
@@ -157,6 +161,7 @@ impl<'a, D: NodeDistance> RankedWalk<'a, D> {
                 prefetch_part();
                 let nodes = block.last_chunk().expect("a block ends with its nodes");
                 let keys = keys_of(nodes, &estimates, &self.visited);
+                prefetch_part();
                 self.nearest.push(entry_of(&keys, self.estimated.len()));
                 self.estimated.push((*nodes, keys));
                 prefetch_part();
