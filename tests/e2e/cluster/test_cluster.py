@@ -371,6 +371,17 @@ def replicated(cluster, clients, new_name):
     return name
 
 
+def test_a_bounded_read_sees_the_first_write_after_a_quiet_time(clients, replicated):
+    name, (one, other) = replicated, clients
+    with ThreadPoolExecutor(1) as pool:
+        for n in range(10):
+            # Reads without writes get leases, and go on renewing them until the write is acknowledged.
+            write = pool.submit(lambda n=n: (time.sleep(0.4), other.upsert(name, [rows([99])[0] | {"n": n}])))
+            while not write.done():
+                nearest(one, name)
+            assert nearest(one, name)[0] == (99, n), write.result()
+
+
 def test_one_replica_answers_with_the_fresh_rows_after_every_kind_of_change(cluster, clients, replicated):
     name, (one, other) = replicated, clients
     for n in range(5):

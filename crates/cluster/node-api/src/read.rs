@@ -5,7 +5,7 @@
 //! kinds of node. Stream-nodes answer with the rows that are not in that version, query-nodes with
 //! those that are. Together they return every row exactly once.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 pub use holdfast_segment::TermStatistics;
 use holdfast_segment::{
@@ -35,7 +35,13 @@ pub enum Guarantee {
 impl Guarantee {
     /// Any state, however old. An owner answers with what it has applied, without asking the log-nodes.
     pub const ANY: Self = Self::AtLeast(Timestamp(1));
+    /// Like [`Self::ANY`], and asks for a [read lease](ReadPoint::is_leased).
+    pub const LEASED: Self = Self::AtLeast(Timestamp(2));
 }
+
+/// How long a read lease lasts. The proxy counts from its request and the owner from its answer, so their
+/// clocks need not agree.
+pub const READ_LEASE: Duration = Duration::from_millis(10);
 
 /// The log position and manifest versions at which one shard can be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,6 +67,9 @@ pub struct ReadPoint {
     pub ts: Timestamp,
     /// One entry per shard, in shard order.
     pub shards: Vec<ShardPoint>,
+    /// Whether the owners acknowledge no write that the point lacks until [`READ_LEASE`] has passed since
+    /// it was requested.
+    pub is_leased: bool,
 }
 
 /// A shard at one manifest version.

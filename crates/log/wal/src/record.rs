@@ -186,6 +186,16 @@ impl Record {
         }
     }
 
+    /// The collection that the record changes.
+    #[must_use]
+    pub fn collection(&self) -> CollectionId {
+        match self {
+            Self::Write(write) => write.collection,
+            Self::Import(import) => import.collection,
+            Self::Truncate { collection, .. } => *collection,
+        }
+    }
+
     /// Sets the record's timestamp.
     pub fn set_ts(&mut self, new: Timestamp) {
         match self {

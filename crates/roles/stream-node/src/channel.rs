@@ -13,6 +13,7 @@
 //! | `holds`       | keeps rows out of a namespace while it is being dropped   |
 //! | `applying`    | durable records to the shards, in log order               |
 //! | `read_points` | the points at which reads see everything they must        |
+//! | `leases`      | lets proxies reuse a point while nothing is written       |
 //! | `covering`    | keeps later owners above the timestamp of an exact read   |
 //! | `following`   | a channel whose primary is at another site                |
 //! | `health`      | whether the channel could take a write                    |
@@ -22,6 +23,7 @@ mod covering;
 mod following;
 mod health;
 mod holds;
+mod leases;
 mod preparing;
 mod read_points;
 mod sequencing;
@@ -42,7 +44,9 @@ use tokio::sync::{Semaphore, mpsc, watch};
 
 pub use self::following::PrimarySite;
 pub(crate) use self::following::SiteRole;
-use self::{following::Following, health::Symptoms, holds::Holds, sequencing::Sequencer};
+use self::{
+    following::Following, health::Symptoms, holds::Holds, leases::Leases, sequencing::Sequencer,
+};
 use crate::{
     archiver::Backlog,
     channel_state::{ChannelState, StateAt},
@@ -97,6 +101,7 @@ pub(crate) struct Channel {
     /// The records that are not archived yet; `None` if the archive is turned off.
     pub(crate) backlog: Option<Arc<Backlog>>,
     pub(crate) writing_keys: Arc<WritingKeys>,
+    pub(crate) leases: Leases,
     sequencer: Mutex<Sequencer>,
     writer: Box<dyn WalWriter>,
     /// Held while a write waits for free space in the log's queue and uses it, so that no other
@@ -165,6 +170,7 @@ impl Channel {
             watermark,
             checkpoint,
             writing_keys: Arc::default(),
+            leases: Leases::default(),
             sequencer: Mutex::new(Sequencer {
                 recent,
                 issued: 0,

@@ -205,7 +205,11 @@ impl WireMessage for ReadPoint {
     type Wire = pb::ReadPointReply;
 
     fn into_wire(self) -> Result<pb::ReadPointReply, Failure> {
-        let Self { ts, shards } = self;
+        let Self {
+            ts,
+            shards,
+            is_leased,
+        } = self;
         let shard = |point| {
             let ShardPoint {
                 shard,
@@ -225,11 +229,16 @@ impl WireMessage for ReadPoint {
         Ok(pb::ReadPointReply {
             ts: ts.0,
             shards: shards.into_iter().map(shard).collect(),
+            is_leased,
         })
     }
 
     fn from_wire(wire: pb::ReadPointReply) -> Result<Self, Malformed> {
-        let pb::ReadPointReply { ts, shards } = wire;
+        let pb::ReadPointReply {
+            ts,
+            shards,
+            is_leased,
+        } = wire;
         let shard = |point| {
             let pb::ShardPoint {
                 shard,
@@ -249,6 +258,7 @@ impl WireMessage for ReadPoint {
         Ok(Self {
             ts: Timestamp(ts),
             shards: shards.into_iter().map(shard).collect(),
+            is_leased,
         })
     }
 }

@@ -216,6 +216,7 @@ pub(super) fn read_point() -> ReadPoint {
     ReadPoint {
         ts: Timestamp(4),
         shards: vec![shard],
+        is_leased: false,
     }
 }
 

@@ -187,6 +187,8 @@ impl StreamRouter {
         closed: Option<&ReadPoint>,
     ) -> Result<ReadPoint, Failure> {
         let mut points = self.points(wanted, guarantee).await?;
+        // A second round only adds to what the owners have answered now.
+        let is_leased = points.iter().all(|point| point.is_leased);
         let latest = points.iter().map(|point| point.ts).max();
         let mut ts = latest.unwrap_or(Timestamp::ZERO);
         if let Guarantee::Exactly(exactly) = guarantee {
@@ -225,7 +227,11 @@ impl StreamRouter {
         }
         let mut shards: Vec<_> = points.into_iter().flat_map(|point| point.shards).collect();
         shards.sort_unstable_by_key(|point| point.shard);
-        Ok(ReadPoint { ts, shards })
+        Ok(ReadPoint {
+            ts,
+            shards,
+            is_leased,
+        })
     }
 
     async fn points(
@@ -327,7 +333,11 @@ impl StreamRouter {
         }
         counter!("holdfast_routing_standby_points_total").increment(1);
         shards.sort_unstable_by_key(|point| point.shard);
-        Some(ReadPoint { ts, shards })
+        Some(ReadPoint {
+            ts,
+            shards,
+            is_leased: false,
+        })
     }
 
     /// Asks the nodes that have a channel's rows how far they have applied its log. Returns the

@@ -3,14 +3,12 @@
 //!
 //! A point includes every write that was acknowledged before the point was requested. So a read sees
 //! all writes if it shares a request that is sent after the read began, without relying on a clock.
+//! A bounded read also shares the last request while its point is [leased](ReadPoint::is_leased).
 //! A read that takes any state reuses a recent point, unless this process has written since.
 
 use std::{
     collections::{BTreeMap, HashMap},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
@@ -23,8 +21,8 @@ use holdfast_meta::topology::Topology;
 use holdfast_node_api::{
     StreamNode,
     calls::Idempotency,
-    read::{Guarantee, ReadPoint},
-    stream_node::{ChannelPoint, Shards},
+    read::{Guarantee, READ_LEASE, ReadPoint},
+    stream_node::ChannelPoint,
 };
 use holdfast_types::{ChannelId, CollectionId, Failure, Timestamp};
 use metrics::counter;
@@ -83,10 +81,20 @@ struct Requests {
     seen: Timestamp,
 }
 
-/// A request that reads join until it is sent.
+/// A request that reads join until it is sent, and while its point is leased.
 struct GatheredRequest {
     answer: Answer,
-    is_sent: Arc<AtomicBool>,
+    sent: Arc<OnceLock<Instant>>,
+}
+
+impl GatheredRequest {
+    /// Whether the request's point has every write that was acknowledged before `now`.
+    fn serves_read_at(&self, now: Instant) -> bool {
+        self.sent.get().is_none_or(|sent| {
+            let point = self.answer.peek().and_then(|it| it.as_ref().ok());
+            point.is_some_and(|it| it.is_leased) && now - *sent < READ_LEASE
+        })
+    }
 }
 
 /// A point that satisfies a guarantee, and how it was obtained.
@@ -169,6 +177,7 @@ impl SharedPoints {
         if let Some(requests) = self.0.lock().collections.get_mut(&collection) {
             requests.recent.clear();
             requests.newest_applied = None;
+            requests.applied.take_if(|it| it.answer.peek().is_some());
         }
     }
 }
@@ -214,7 +223,7 @@ impl StreamRouter {
         collection: CollectionId,
         recent: ReadPoint,
     ) -> Result<ReadPoint, Failure> {
-        let answer = self.gathered_request(collection, Guarantee::ANY);
+        let answer = self.gathered_request(collection, Guarantee::LEASED);
         let applied = match timeout(OVERDUE_AFTER, answer).await {
             Ok(Ok(applied)) => Some(applied).filter(|it| it.ts >= recent.ts),
             Ok(Err(failure)) if !Idempotency::NoSideEffects.allows_retry(&failure) => {
@@ -232,45 +241,59 @@ impl StreamRouter {
         }))
     }
 
-    /// Joins the request that has not been sent yet, or starts a new request. `guarantee` is
-    /// `Strong` or [`Guarantee::ANY`].
+    /// Joins the latest request if it has not been sent yet or is leased, or else starts a new request.
+    /// `guarantee` is `Strong` or [`Guarantee::LEASED`].
     fn gathered_request(
         self: &Arc<Self>,
         collection: CollectionId,
         guarantee: Guarantee,
     ) -> Answer {
-        self.with_requests(collection, |requests, _| {
+        self.with_requests(collection, |requests, now| {
             let latest = match guarantee {
                 Guarantee::Strong => &mut requests.strong,
                 _ => &mut requests.applied,
             };
-            let earlier = match latest {
-                Some(next) if !next.is_sent.load(Ordering::SeqCst) => return next.answer.clone(),
-                _ => latest.take().map(|earlier| earlier.answer),
-            };
-            let is_sent = Arc::new(AtomicBool::new(false));
+            if let Some(latest) = latest.as_ref().filter(|it| it.serves_read_at(now)) {
+                return latest.answer.clone();
+            }
+            let sent = Arc::new(OnceLock::new());
             let router = Arc::clone(self);
-            let sending = Arc::clone(&is_sent);
-            let answer = start(
-                async move {
-                    let closed = match earlier {
-                        Some(earlier) => {
-                            timeout(GATHER_MAX, earlier).await.ok().and_then(Result::ok)
-                        }
-                        None => None,
-                    };
-                    sending.store(true, Ordering::SeqCst);
-                    let shards = Shards::from(collection);
-                    router.point(&shards, guarantee, closed.as_ref()).await
-                }
-                .boxed(),
-            );
+            let request =
+                router.send_after(latest.take(), collection, guarantee, Arc::clone(&sent));
+            let answer = start(request.boxed());
             *latest = Some(GatheredRequest {
                 answer: answer.clone(),
-                is_sent,
+                sent,
             });
             answer
         })
+    }
+
+    /// Requests a point once the `earlier` request is answered, and notes in `sent` when. If the earlier
+    /// point is leased, it serves instead.
+    async fn send_after(
+        self: Arc<Self>,
+        earlier: Option<GatheredRequest>,
+        collection: CollectionId,
+        guarantee: Guarantee,
+        sent: Arc<OnceLock<Instant>>,
+    ) -> Result<ReadPoint, Failure> {
+        let mut closed = None;
+        if let Some(earlier) = earlier {
+            let answer = timeout(GATHER_MAX, earlier.answer.clone()).await;
+            closed = answer.ok().and_then(Result::ok);
+            // The lock keeps reads from joining this request between the check and setting `sent`.
+            let _state = self.shared_points.0.lock();
+            if let (Some(point), Some(at)) = (&closed, earlier.sent.get())
+                && earlier.serves_read_at(Instant::now())
+            {
+                sent.get_or_init(|| *at);
+                return Ok(point.clone());
+            }
+        }
+        sent.get_or_init(Instant::now);
+        self.point(&collection.into(), guarantee, closed.as_ref())
+            .await
     }
 
     async fn recent_point(

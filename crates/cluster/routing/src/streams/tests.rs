@@ -46,6 +46,7 @@ struct State {
     /// Whether the node omits the shards of hits, like an older release.
     hides_shards: bool,
     points: Vec<Guarantee>,
+    grants_leases: bool,
     /// The delay before a read point reaches the caller.
     points_in: Option<Duration>,
     /// Whether the node refuses to close recent timestamps, which would move `applied`.
@@ -101,6 +102,7 @@ impl Node {
                 .flat_map(|s| s.iter())
                 .map(point)
                 .collect(),
+            is_leased: state.grants_leases && guarantee == Guarantee::LEASED,
         })
     }
 
@@ -243,6 +245,7 @@ fn point_at(shards: &Shards, at: ChannelPoint) -> ReadPoint {
     ReadPoint {
         ts: at.ts,
         shards: only.map(point).collect(),
+        is_leased: false,
     }
 }
 

@@ -2,7 +2,6 @@
 //! those that it has at the position of the drop in the log. Other namespaces are not delayed.
 
 use holdfast_types::{CollectionId, Namespace, PkList};
-use holdfast_wal::record::Record;
 use tokio::sync::watch;
 
 use super::{Channel, preparing::PreparedRecord};
@@ -39,11 +38,7 @@ impl Holds {
         if !self.is_any() {
             return None;
         }
-        let collection = match &prepared.record {
-            Record::Write(write) => write.collection,
-            Record::Import(import) => import.collection,
-            Record::Truncate { .. } => return None,
-        };
+        let collection = prepared.record.collection();
         let found = self.0.iter().find(|(held, namespace, _)| {
             let mut keys = prepared.keys.iter().flatten().flat_map(PkList::iter);
             *held == collection && keys.any(|key| namespace.contains(&key))

@@ -83,11 +83,22 @@ enum Sequenced {
 }
 
 impl Channel {
-    /// Gives a record its timestamp, appends it to the log and waits until it is applied.
+    /// Gives a record its timestamp, appends it to the log and waits until every new read sees it.
     ///
     /// A request that was logged before gets the same answer again. If it is still in flight, this
     /// waits for it.
-    pub(super) async fn append(self: &Arc<Self>, mut write: NewWrite) -> Result<WriteAck, Failure> {
+    pub(super) async fn append(self: &Arc<Self>, write: NewWrite) -> Result<WriteAck, Failure> {
+        let collection = write.prepared.record.collection();
+        // The last lease then runs out while the log syncs.
+        self.leases.note_write(collection);
+        let ack = self.append_and_apply(write).await?;
+        if let Some(end) = self.leases.note_write(collection) {
+            tokio::time::sleep_until(end).await;
+        }
+        Ok(ack)
+    }
+
+    async fn append_and_apply(self: &Arc<Self>, mut write: NewWrite) -> Result<WriteAck, Failure> {
         // A record's timestamp must be later than its collection's definition, whatever the
         // coordinator's clock shows.
         let changed = self.node.components.catalog.snapshot().last_change();

@@ -119,6 +119,7 @@ impl StreamNode for StreamNodeService {
         Ok(ReadPoint {
             ts: ts.unwrap_or_default(),
             shards: points,
+            is_leased: false,
         })
     }
 

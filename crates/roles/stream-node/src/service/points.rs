@@ -33,6 +33,13 @@ impl StreamNodeService {
             let catalog = self.node.components.catalog.snapshot();
             catalog.check_complete_at(meta, at)?;
         }
+        // Every channel is asked, because each counts its quiet time from the first request.
+        let is_leased = guarantee == Guarantee::LEASED && !is_followed && {
+            let granted = channels
+                .iter()
+                .filter(|it| it.channel.leases.grant(collection));
+            granted.count() == channels.len()
+        };
         let points = channels
             .iter()
             .map(|owned| owned.channel.read_point(guarantee));
@@ -87,6 +94,7 @@ impl StreamNodeService {
         Ok(ReadPoint {
             ts,
             shards: shard_points,
+            is_leased,
         })
     }
 

@@ -550,7 +550,11 @@ pub(crate) fn read_point() -> impl Strategy<Value = ReadPoint> {
         newest: ManifestVersion(newest),
         flushed_in: newest.checked_sub(oldest).map(ManifestVersion),
     });
-    (timestamp(), vec(shard, 0..4)).prop_map(|(ts, shards)| ReadPoint { ts, shards })
+    (timestamp(), vec(shard, 0..4), any::<bool>()).prop_map(|(ts, shards, is_leased)| ReadPoint {
+        ts,
+        shards,
+        is_leased,
+    })
 }
 
 pub(crate) fn shard_choice() -> impl Strategy<Value = Shards> {

@@ -3,7 +3,7 @@
 use super::*;
 
 const MS: Duration = Duration::from_millis(1);
-const ANY: Guarantee = Guarantee::AtLeast(Timestamp(1));
+const ANY: Guarantee = Guarantee::ANY;
 
 /// Owners at timestamp 5, whose answers take 4 ms.
 async fn world() -> World {
@@ -86,12 +86,40 @@ async fn a_bounded_read_sees_every_write_while_the_owners_answer() {
     // request, and the others share the next.
     let asked = world.a.state.lock().points.clone();
     assert_eq!(asked[0], bounded);
-    assert_eq!(asked[1..], [ANY; 20]);
+    assert_eq!(asked[1..], [Guarantee::LEASED; 20]);
     for node in [&world.a, &world.b] {
         node.state.lock().is_dead = true;
     }
     for _ in 0..2 {
         assert_eq!(read(&world, bounded).await, Ok(time.0 + 10));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn bounded_reads_reuse_a_point_only_while_all_owners_have_leased_it() {
+    let time = Timestamp::from_unix_ms(NOW_MS - 5_000);
+    let bounded = Guarantee::AtLeast(time);
+    for all_grant in [true, false] {
+        let world = world().await;
+        world.a.state.lock().grants_leases = true;
+        world.b.state.lock().grants_leases = all_grant;
+        read(&world, bounded).await.unwrap();
+        // The second read waits for the request of the first, which takes 4 of the lease's 10 ms.
+        let later = async {
+            advance_clock(MS).await;
+            read(&world, bounded).await
+        };
+        let (first, second) = tokio::join!(read(&world, bounded), later);
+        assert_eq!(
+            [first, second, read(&world, bounded).await],
+            [Ok(time.0); 3]
+        );
+        let requests = world.a.state.lock().points.len();
+        assert_eq!(requests, if all_grant { 2 } else { 4 });
+
+        advance_clock(MS * 6).await;
+        world.a.state.lock().applied = time.0 + 1;
+        assert_eq!(read(&world, bounded).await, Ok(time.0 + 1));
     }
 }
 

@@ -190,7 +190,11 @@ impl fake::StreamNode for Node {
                 flushed_in: None,
             })
             .collect();
-        Ok(ReadPoint { ts, shards })
+        Ok(ReadPoint {
+            ts,
+            shards,
+            is_leased: false,
+        })
     }
 
     async fn keys_in_partition(
