@@ -76,7 +76,8 @@ def test_a_search_visits_the_near_segments_and_an_exact_one_all(start_server):
     assert visits < search(recall=1)[1] / 2
 
     client.alter_collection_properties("c", {MERGES: "false", "collection.divide_by_vector": "false"})
-    assert search()[1] == search(recall=1)[1]
+    # The searches that measure the recall in the background are counted too.
+    wait_until("all segments are visited", lambda: search()[1] == search(recall=1)[1])
 
 
 @pytest.fixture

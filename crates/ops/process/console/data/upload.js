@@ -56,7 +56,8 @@ export function upload({ dbName, collectionName, namespace }, picker) {
   /** @type {File[]} */
   let files = [];
   const size = () => files.reduce((sum, it) => sum + it.size, 0);
-  const changed = () => size() <= PREVIEW_BYTES_MAX && run(true);
+  // An import takes the focus from the form, which can end an edit. A preview would then stop the import.
+  const changed = () => !form.inert && size() <= PREVIEW_BYTES_MAX && run(true);
   const onFiles = () => {
     [files, choices] = [[...(file.files ?? [])], noChoices()];
     // Otherwise a file that was corrected could not be chosen again.
