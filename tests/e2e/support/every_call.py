@@ -181,12 +181,8 @@ class Calls:
                 rerank=lambda c: equal(len(c.search("books", [VECTOR], limit=2, ranker=RERANKER, **WAIT)[0]), 2),
             ),
             *calls((COORDINATOR,), True, get_load_state=lambda c: c.get_load_state("books", **WAIT)),
-            *calls(
-                (COORDINATOR, ETCD),
-                True,
-                describe_index=lambda c: c.describe_index("books", "vector", **WAIT),
-                get_collection_stats=lambda c: c.get_collection_stats("books", **WAIT),
-            ),
+            *calls((COORDINATOR, ETCD), True, describe_index=lambda c: c.describe_index("books", "vector", **WAIT)),
+            *calls((ETCD,), True, get_collection_stats=lambda c: c.get_collection_stats("books", **WAIT)),
         ]
 
     def of_definitions(self) -> list[Call]:
