@@ -41,7 +41,7 @@ impl Guarantee {
 
 /// How long a read lease lasts. The proxy counts from its request and the owner from its answer, so their
 /// clocks need not agree.
-pub const READ_LEASE: Duration = Duration::from_millis(10);
+pub const READ_LEASE: Duration = Duration::from_millis(25);
 
 /// The log position and manifest versions at which one shard can be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

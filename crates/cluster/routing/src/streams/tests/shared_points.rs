@@ -1,5 +1,7 @@
 //! Reads that share a point, and those that must not.
 
+use holdfast_node_api::read::READ_LEASE;
+
 use super::*;
 
 const MS: Duration = Duration::from_millis(1);
@@ -104,7 +106,7 @@ async fn bounded_reads_reuse_a_point_only_while_all_owners_have_leased_it() {
         world.a.state.lock().grants_leases = true;
         world.b.state.lock().grants_leases = all_grant;
         read(&world, bounded).await.unwrap();
-        // The second read waits for the request of the first, which takes 4 of the lease's 10 ms.
+        // The second read waits for the request of the first, which takes 4 ms of the lease.
         let later = async {
             advance_clock(MS).await;
             read(&world, bounded).await
@@ -117,7 +119,7 @@ async fn bounded_reads_reuse_a_point_only_while_all_owners_have_leased_it() {
         let requests = world.a.state.lock().points.len();
         assert_eq!(requests, if all_grant { 2 } else { 4 });
 
-        advance_clock(MS * 6).await;
+        advance_clock(READ_LEASE.saturating_sub(MS * 4)).await;
         world.a.state.lock().applied = time.0 + 1;
         assert_eq!(read(&world, bounded).await, Ok(time.0 + 1));
     }
