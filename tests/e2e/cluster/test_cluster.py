@@ -373,13 +373,19 @@ def replicated(cluster, clients, new_name):
 
 def test_a_bounded_read_sees_the_first_write_after_a_quiet_time(clients, replicated):
     name, (one, other) = replicated, clients
+
+    def write_after_quiet_time(n):
+        # Owners grant read leases after 200 ms without a write, and no client can see when they do.
+        time.sleep(0.4)
+        other.upsert(name, [row | {"n": n} for row in rows([99])])
+
     with ThreadPoolExecutor(1) as pool:
         for n in range(10):
-            # Reads without writes get leases, and go on renewing them until the write is acknowledged.
-            write = pool.submit(lambda n=n: (time.sleep(0.4), other.upsert(name, [rows([99])[0] | {"n": n}])))
+            write = pool.submit(write_after_quiet_time, n)
             while not write.done():
                 nearest(one, name)
-            assert nearest(one, name)[0] == (99, n), write.result()
+            write.result()
+            assert nearest(one, name)[0] == (99, n)
 
 
 def test_one_replica_answers_with_the_fresh_rows_after_every_kind_of_change(cluster, clients, replicated):
