@@ -91,6 +91,8 @@ pub(crate) struct Evidence {
     log_width: f32,
     log_coverage: f32,
     traits: Traits,
+    /// The logarithm of the factor by which the search has cost more than the price of its width.
+    log_excess: f32,
 }
 
 impl Evidence {
@@ -101,7 +103,19 @@ impl Evidence {
             log_width: (width as f32).ln(),
             log_coverage: coverage.max(0.1).ln(),
             traits,
+            log_excess: 0.0,
         }
+    }
+
+    /// The same evidence of a search that has cost the price of a larger `width`.
+    pub(crate) fn costing(self, width: usize) -> Self {
+        let log_excess = ((width as f32).ln() - self.log_width).max(0.0);
+        Self { log_excess, ..self }
+    }
+
+    /// The last step of this search, if that of a search without excess cost is `usual`.
+    fn last_step(&self, usual: usize) -> usize {
+        usual.saturating_sub((self.log_excess / STEP) as usize)
     }
 }
 
@@ -211,6 +225,9 @@ pub(crate) struct Calibration {
     likeness: Likeness,
     weight: CoverageWeight,
     rules: [[Rule; MISSED.len()]; LIMITS.len()],
+    /// Whether the rules were fitted to searches that [may cost more](Evidence::costing) than the price of
+    /// their width. Under other rules, such searches would go further than their target needs.
+    pub(crate) counts_excess: bool,
 }
 
 impl Calibration {
@@ -227,6 +244,7 @@ impl Calibration {
             likeness: Likeness::default(),
             weight,
             rules: LIMITS.map(of_limit),
+            counts_excess: false,
         }
     }
 
@@ -257,7 +275,8 @@ impl Calibration {
     /// much as a scan.
     pub(crate) fn next(&self, rule: &Rule, seen: Evidence, step: usize, last_step: usize) -> Next {
         let strangeness = self.likeness.strangeness(&seen.traits);
-        rule.next(self.weight.confidence(&seen), strangeness, step, last_step)
+        let confidence = self.weight.confidence(&seen);
+        rule.next(confidence, strangeness, step, seen.last_step(last_step))
     }
 }
 

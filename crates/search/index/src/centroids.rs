@@ -40,7 +40,7 @@ impl Centroids {
     /// sets. A set without centroids of the query's dimension is infinitely far.
     #[must_use]
     pub fn distances(sets: &[&Self], query: &QueryVector, metric: Metric) -> Vec<f32> {
-        let query = QueryVector::F32(float_query(query, metric));
+        let query = QueryVector::F32(float_query(query, metric).to_vec());
         // For the cosine, the query and the centroids have unit length already.
         let metric = if metric == Metric::L2 {
             metric

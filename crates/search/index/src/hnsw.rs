@@ -11,6 +11,7 @@
 //! | [`blocks`]      | the 1-bit codes of each node's neighbours, stored or derived               |
 //! | [`index`]       | opens the file and validates it                                            |
 //! | [`checks`]      | checks the order of nodes and the upper levels                             |
+//! | [`plan`]        | what a search decides once for all its query vectors                       |
 //! | [`search`]      | one search, by the method that was chosen                                  |
 //! | [`code_scan`]   | scans that rule out rows by their codes                                    |
 //! | [`beyond`]      | searches in a range with a lower bound                                     |
@@ -20,6 +21,7 @@
 //! | [`distances`]   | distances from a query to nodes, by codes or by vectors                    |
 //! | [`walk`]        | walks over links                                                           |
 //! | [`ranked_walk`] | walks over blocks, in the order of 1-bit estimates                         |
+//! | [`averages`]    | the average of the estimates that such a walk has for each node            |
 //! | [`filtered_block_walk`] | walks over blocks for a filter and a fixed beam                    |
 //! | [`widening`]    | walks that can go on with a wider beam                                     |
 //! | [`evidence`]    | what a beam shows about the hits that it lacks                             |
@@ -28,6 +30,7 @@
 //! | [`pool`]        | the nearest nodes that a walk has found                                    |
 //! | [`visited`]     | the nodes that a walk has visited                                          |
 
+mod averages;
 mod beyond;
 mod blind_spots;
 mod blocks;
@@ -40,6 +43,7 @@ mod evidence;
 mod filtered_block_walk;
 mod index;
 mod layout;
+mod plan;
 mod pool;
 mod quantizer;
 mod ranked_walk;
@@ -59,6 +63,7 @@ pub use build::{
 pub use calibrate::{calibrate_hnsw, lay_out_derived_and_calibrate};
 pub use index::HnswIndex;
 pub use layout::{HnswLayout, lay_out_fast};
+pub use plan::HnswPlan;
 pub use target::HnswEffort;
 
 #[cfg(test)]

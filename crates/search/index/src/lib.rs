@@ -24,6 +24,7 @@
 //! | [`ranges`]  | files of which only some blocks are at hand  |
 //! | [`error`]   | why building or opening an index failed      |
 //! | `aligned`   | arrays on cache lines and huge pages         |
+//! | `reused`    | buffers that a thread keeps between queries  |
 //! | `file`      | the container format of all index files      |
 
 mod aligned;
@@ -42,6 +43,7 @@ mod kernel;
 pub mod max_sim;
 pub mod method;
 pub mod ranges;
+mod reused;
 mod rotation;
 mod rows;
 pub mod rtree;
@@ -60,7 +62,7 @@ pub use estimates::{Estimate, Estimates, RankedNeighbor, exact_distances};
 pub use flat::{BATCH_QUERIES, FlatCodes, flat_search, flat_search_batch};
 pub use hnsw::{
     BuildProgress, DerivedBytes, GraphBuilder, HnswBuild, HnswEffort, HnswIndex, HnswLayout,
-    HnswParams, MergedIndex, build_bytes, build_hnsw, calibrate_hnsw,
+    HnswParams, HnswPlan, MergedIndex, build_bytes, build_hnsw, calibrate_hnsw,
     lay_out_derived_and_calibrate, lay_out_fast,
 };
 pub use ivf::{IvfIndex, IvfParams, IvfSearch, build_ivf, calibrate_ivf};

@@ -46,7 +46,7 @@ impl ListQuery {
             panels.resize(vectors.len().div_ceil(LANES) * dim, Lanes([0.0; LANES]));
             for (i, vector) in vectors.iter().enumerate() {
                 let panel = panels[i / LANES * dim..].iter_mut();
-                for (lanes, x) in panel.zip(float_query(vector, metric)) {
+                for (lanes, &x) in panel.zip(float_query(vector, metric).iter()) {
                     lanes.0[i % LANES] = x;
                 }
             }

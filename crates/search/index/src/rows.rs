@@ -7,6 +7,7 @@ use holdfast_types::Metric;
 
 use crate::{
     kernel::floats,
+    reused::{Reused, reused},
     vectors::{QueryVector, VectorData},
 };
 
@@ -125,14 +126,15 @@ pub(crate) fn normalise(v: &mut [f32]) {
 }
 
 /// A dense, non-binary query as f32, scaled to unit length for cosine.
-pub(crate) fn float_query(query: &QueryVector, metric: Metric) -> Vec<f32> {
-    let mut wide: Vec<f32> = match query {
-        QueryVector::F32(v) => v.clone(),
-        QueryVector::F16(v) => v.iter().map(|x| x.to_f32()).collect(),
-        QueryVector::Bf16(v) => v.iter().map(|x| x.to_f32()).collect(),
-        QueryVector::I8(v) => v.iter().map(|&x| f32::from(x)).collect(),
-        QueryVector::Binary(_) | QueryVector::Sparse(_) => Vec::new(),
-    };
+pub(crate) fn float_query(query: &QueryVector, metric: Metric) -> Reused<Vec<f32>> {
+    let mut wide = reused!(Vec<f32>);
+    match query {
+        QueryVector::F32(v) => wide.extend_from_slice(v),
+        QueryVector::F16(v) => wide.extend(v.iter().map(|x| x.to_f32())),
+        QueryVector::Bf16(v) => wide.extend(v.iter().map(|x| x.to_f32())),
+        QueryVector::I8(v) => wide.extend(v.iter().map(|&x| f32::from(x))),
+        QueryVector::Binary(_) | QueryVector::Sparse(_) => {}
+    }
     if metric == Metric::Cosine {
         normalise(&mut wide);
     }

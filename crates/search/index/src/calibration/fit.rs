@@ -76,17 +76,23 @@ struct Judged {
     strangeness: f32,
     /// The share of the true nearest rows that the search has not found.
     missed: f32,
+    /// The step that costs this search as much as a scan.
+    last_step: usize,
+    /// The factor by which the search has cost more than the price of its width.
+    excess: f32,
 }
 
 /// The steps of one sample search, as a rule sees them.
 struct Walk(Vec<Judged>);
 
 impl Walk {
-    fn of(trace: &Trace, likeness: &Likeness, weight: CoverageWeight) -> Self {
+    fn of(trace: &Trace, likeness: &Likeness, weight: CoverageWeight, last_step: usize) -> Self {
         let judge = |observed: &Observed| Judged {
             confidence: weight.confidence(&observed.evidence),
             strangeness: likeness.strangeness(&observed.evidence.traits),
             missed: 1.0 - observed.found as f32 / trace.limit as f32,
+            last_step: observed.evidence.last_step(last_step),
+            excess: observed.evidence.log_excess.exp(),
         };
         Self(trace.steps.iter().map(judge).collect())
     }
@@ -108,7 +114,7 @@ impl Calibration {
             let traces = traces.iter().filter(|trace| trace.limit == limit);
             let mut walks: [Vec<Walk>; _] = Default::default();
             for trace in traces {
-                walks[trace.family as usize].push(Walk::of(trace, likeness, weight));
+                walks[trace.family as usize].push(Walk::of(trace, likeness, weight, *steps.end()));
             }
             let first = if is_beam { step_of(limit) } else { 0 };
             Replay {
@@ -148,6 +154,7 @@ impl Calibration {
             likeness,
             weight,
             rules,
+            counts_excess: true,
         }
     }
 }
@@ -187,7 +194,7 @@ impl Replay {
     fn cost_with(&self, caution: f32) -> f32 {
         let cost = |missed| {
             let rule = self.loosest(self.earliest(caution), missed);
-            let cost = |family| mean(&self.costs(&rule, family)).ln();
+            let cost = |family| self.cost(&rule, family).ln();
             ROW_WEIGHT * cost(Family::Row) + cost(Family::Mean)
         };
         cost(MISSED[1]) + cost(MISSED[2])
@@ -196,12 +203,15 @@ impl Replay {
     fn cheapest_rule(&self, caution: f32, missed: f32) -> Rule {
         let mut rule = self.loosest(self.earliest(caution), missed);
         // Skip the early steps, after which hardly any search stops.
-        let early = quantile(&mut self.costs(&rule, Family::Row), 0.25);
-        rule.first = step_of(early as usize)
-            .min(*self.steps.end())
-            .max(self.first) as f32;
+        let ends = self
+            .of(Family::Row)
+            .iter()
+            .map(|it| self.run(&rule, it).0 as f32);
+        rule.first = quantile(&mut Vec::from_iter(ends), 0.25)
+            .min(*self.steps.end() as f32)
+            .max(self.first as f32);
         rule = self.loosest(rule, missed);
-        rule.typical = mean(&self.costs(&rule, Family::Row)).ln() / STEP;
+        rule.typical = self.cost(&rule, Family::Row).ln() / STEP;
         rule
     }
 
@@ -259,25 +269,29 @@ impl Replay {
         (sum + errors * (squares - sum * sum / count).max(0.0).sqrt()) / count
     }
 
-    /// Returns the cost of each search of a query family under `rule`, expressed as a search width.
-    fn costs(&self, rule: &Rule, family: Family) -> Vec<f32> {
-        let scan = width_at(*self.steps.end());
-        let cost = |walk| match self.run(rule, walk) {
-            (step, Some(_)) => width_at(step),
-            (step, None) if self.is_beam => width_at(step) + scan,
-            (_, None) => scan,
+    /// Returns the mean cost of a query family's searches under `rule`, expressed as a search width.
+    fn cost(&self, rule: &Rule, family: Family) -> f32 {
+        let scan = width_at(*self.steps.end()) as f32;
+        let cost = |walk: &Walk| {
+            let (step, missed) = self.run(rule, walk);
+            let searched = width_at(step) as f32 * walk.after(step - self.steps.start()).excess;
+            match missed {
+                Some(_) => searched,
+                None if self.is_beam => searched + scan,
+                None => scan,
+            }
         };
-        self.of(family).iter().map(|it| cost(it) as f32).collect()
+        let walks = self.of(family);
+        walks.iter().map(cost).sum::<f32>() / walks.len() as f32
     }
 
     /// Replays a search under `rule`. Returns its last step, and the share of the hits that it has
     /// missed, which is `None` if it ends with a scan.
     fn run(&self, rule: &Rule, walk: &Walk) -> (usize, Option<f32>) {
         let mut step = rule.first_step();
-        let last = *self.steps.end();
-        while step <= last {
+        while step <= *self.steps.end() {
             let seen = walk.after(step - self.steps.start());
-            match rule.next(seen.confidence, seen.strangeness, step, last) {
+            match rule.next(seen.confidence, seen.strangeness, step, seen.last_step) {
                 Next::Stop => return (step, Some(seen.missed)),
                 Next::Widen(next) => step = next,
                 Next::Scan => break,
@@ -289,10 +303,6 @@ impl Replay {
     fn of(&self, family: Family) -> &[Walk] {
         &self.walks[family as usize]
     }
-}
-
-fn mean(values: &[f32]) -> f32 {
-    values.iter().sum::<f32>() / values.len() as f32
 }
 
 /// Returns the `share` quantile of `values`, which must not be empty.

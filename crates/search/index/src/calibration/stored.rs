@@ -29,6 +29,7 @@ impl Calibration {
                 likeness: Likeness::of_numbers(&likeness),
                 weight: CoverageWeight(weight),
                 rules,
+                counts_excess: true,
             }));
         }
         let Some(([median, deviation], mut rules)) = read_section(file, REMOTENESS_TAG)? else {
@@ -42,6 +43,7 @@ impl Calibration {
             likeness: Likeness::of_remoteness(median, deviation),
             weight: CoverageWeight::FULL,
             rules,
+            counts_excess: false,
         }))
     }
 }
@@ -78,6 +80,7 @@ pub(crate) fn add_to_file(
         likeness,
         weight,
         rules,
+        ..
     } = measure(file.all_bytes())?;
     let rules = rules.as_flattened().iter().flat_map(|rule| rule.numbers());
     let numbers = Vec::from_iter(likeness.numbers().chain([weight.0]).chain(rules));

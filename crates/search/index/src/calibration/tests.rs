@@ -21,6 +21,7 @@ fn counting(first: f32) -> Calibration {
     let rule =
         |at: usize| Rule::of_numbers(from_fn(|i| number(Likeness::NUMBERS + 1 + 4 * at + i)));
     Calibration {
+        counts_excess: true,
         likeness: Likeness::of_numbers(&from_fn(number)),
         weight: CoverageWeight(number(Likeness::NUMBERS)),
         rules: from_fn(|row| from_fn(|at| rule(5 * row + at))),
@@ -55,6 +56,7 @@ fn the_rules_of_earlier_releases_stop_where_they_did() {
     let file = file.with_first_section(Kind::Hnsw, 32, counting_bytes(62));
     let file = Reader::open(file.unwrap().into(), Kind::Hnsw).unwrap();
     let calibration = Calibration::read(&file).unwrap().unwrap();
+    assert!(!calibration.counts_excess);
     let rule = calibration.rules[0][0];
     for (remoteness, needed) in [(-4.0, 2.0), (1.0, 5.0), (2.5, 9.5), (40.0, 9.5)] {
         let stops_at = |confidence: f32| {

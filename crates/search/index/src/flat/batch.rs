@@ -190,7 +190,7 @@ impl Panel {
             let Some(length) = length_from(square).filter(|_| square > 0.0) else {
                 continue;
             };
-            for (lanes, x) in panel.elements.iter_mut().zip(vector) {
+            for (lanes, &x) in panel.elements.iter_mut().zip(vector.iter()) {
                 lanes.0[lane] = x;
             }
             if rows.metric() == Metric::L2 {

@@ -11,8 +11,10 @@ use std::{
 
 use super::{
     distances::{CodeDistances, ExactDistances},
+    plan::HnswPlan,
     rescore::{MARGIN_SAMPLE, Rescore},
     search::{Answer, Search},
+    target::HnswEffort,
     walk::{Candidate, RangeWalkParams, Side, nearest_beyond},
     widening::Widening,
 };
@@ -54,19 +56,24 @@ impl Search<'_> {
         };
         // Add slack, because the count may be a little low. Most misses are among the last rows,
         // which are then surplus.
-        let k = self.k + nearer + nearer / 4 + 2;
+        let k = self.plan.k + nearer + nearer / 4 + 2;
         // The hits are among the farthest of these rows, which a walk misses up to twice as often.
-        let strictness = 1.0 + nearer as f32 / (nearer + self.k) as f32;
+        let strictness = 1.0 + nearer as f32 / (nearer + self.plan.k) as f32;
         let stricter = |target: RecallTarget| RecallTarget {
             recall: 1.0 - (1.0 - target.recall) / strictness,
             limit: k,
         };
+        let ef = match self.plan.target {
+            Some(_) => k,
+            None => self.plan.ef + SLOTS_PER_ROW * (k - self.plan.k),
+        };
+        let effort = self
+            .plan
+            .target
+            .map(stricter)
+            .map_or(HnswEffort::Beam(ef), HnswEffort::Recall);
         let unbounded = Search {
-            k,
-            ef: self
-                .target
-                .map_or(self.ef + SLOTS_PER_ROW * (k - self.k), |_| k),
-            target: self.target.map(stricter),
+            plan: HnswPlan::new(self.index, k, effort, ef, self.plan.first.shape.passing),
             within: &DistanceRange::ALL,
             distances: Cell::new(0),
             detours: RefCell::default(),
@@ -76,10 +83,10 @@ impl Search<'_> {
         self.distances.update(|sum| sum + unbounded.distances.get());
         let mut hits = found.exact;
         hits.retain(|hit| self.lower_bound().contains(hit.distance));
-        if hits.len() < self.k {
+        if hits.len() < self.plan.k {
             return Ok(None);
         }
-        hits.truncate(self.k);
+        hits.truncate(self.plan.k);
         hits.retain(|hit| self.within.contains(hit.distance));
         Ok(Some((hits.into(), method)))
     }
@@ -92,14 +99,14 @@ impl Search<'_> {
         query: &[f32],
         by_codes: &CodeDistances<'_>,
     ) -> Result<Option<usize>, Cancelled> {
-        let shape = self.shape(0);
+        let shape = self.plan.first.shape;
         let method = match shape.codes {
             GraphCodes::Blocks => SearchMethod::RankedWalk,
             _ => SearchMethod::CodeWalk,
         };
         // This way takes two walks, but a scan of a range also costs at least twice as much as others.
         let rows_max = shape.width_max(method);
-        let width_max = rows_max.saturating_sub(self.index.depth(self.k, self.allowed()));
+        let width_max = rows_max.saturating_sub(self.index.depth(self.plan.k, self.allowed()));
         let widths = successors(Some(COUNTING_WIDTH_MIN), |width| Some(width + width / 2));
         let mut walk = Widening::new(self.index, query, by_codes, method);
         for width in widths.take_while(|width| *width <= width_max) {
@@ -127,7 +134,7 @@ impl Search<'_> {
         let Some(mut nearest) = self.walk_beyond(by_vectors)? else {
             return self.scan(by_vectors.exact);
         };
-        nearest.truncate(self.k.max(MARGIN_SAMPLE));
+        nearest.truncate(self.plan.k.max(MARGIN_SAMPLE));
         let mut rescore = Rescore::new(self, by_vectors.exact, by_vectors)?;
         rescore.add(&nearest)?;
         rescore.add_near_duplicates()?;
@@ -142,15 +149,15 @@ impl Search<'_> {
     ) -> Result<Option<Vec<Candidate>>, Cancelled> {
         let index = self.index;
         let shape = SearchShape {
-            width: BeamWidth::Fixed(self.ef),
-            ..self.shape(0)
+            width: BeamWidth::Fixed(self.plan.ef),
+            ..self.plan.first.shape
         };
         if !shape.choose().method.is_walk() {
             return Ok(None);
         }
         let params = RangeWalkParams {
-            settled: shape.settled(self.ef),
-            k: self.k,
+            settled: shape.settled(self.plan.ef),
+            k: self.plan.k,
             budget: shape.passing().max(BUDGET_MIN),
         };
         let near_end = self.lower_bound();

@@ -42,15 +42,19 @@ use super::{
     write::{meta, tag},
 };
 use crate::{
-    aligned::Aligned,
+    aligned::ReusedAligned,
     error::DamagedIndex,
     file::{Reader, Section},
     kernel::{
         floats,
         lookup::{BITS_MAX, BITS_STEP, LookupQuery, ROWS, TAIL},
     },
+    reused::reused,
     rotation::{PASSES, rotate},
 };
+
+/// The standard deviation of the error of `<b, v>`, for a vector of length 1. It is the root of `1 - 2 / π`.
+const RELATIVE_ERROR: f32 = 0.6;
 
 /// The 1-bit codes of the neighbours of each node.
 #[derive(Clone)]
@@ -121,8 +125,26 @@ pub(super) struct EstimateQuery {
     pub(super) lookup: LookupQuery,
     /// Estimates are this many times as large as distances.
     pub(super) scale: f32,
+    /// The squared length of the scaled query, unless the metric is L2.
+    square: Option<f32>,
     /// Number of estimates so far.
     pub(super) estimates: Cell<u64>,
+}
+
+impl EstimateQuery {
+    /// A distance on the scale of estimates, and shifted so that it is near 0 for a row that equals the query.
+    /// An f32 is most precise there.
+    #[inline(always)]
+    pub(super) fn comparable(&self, distance: f32) -> f32 {
+        distance * self.scale + self.square.unwrap_or(0.0)
+    }
+
+    /// The standard deviation of a neighbour's estimate, divided by its factor. It grows with the length of
+    /// `q - c`, which follows from the node's [`Self::comparable`] distance if the node is as long as the query.
+    #[inline(always)]
+    pub(super) fn deviation_per_factor(&self, node: f32) -> f32 {
+        RELATIVE_ERROR * self.square.map_or(node, |_| 2.0 * node).abs().sqrt()
+    }
 }
 
 impl NeighbourCodes {
@@ -202,7 +224,7 @@ impl NeighbourCodes {
         let length = || Some(floats::dot(query, query).sqrt()).filter(|it| it.is_normal());
         let length = (metric == Metric::Ip).then(length).flatten();
         let scale = length.map_or(1.0, |length| self.query_length / length);
-        let mut rotated = Aligned::<f32>::zeros(self.signs.len() / PASSES);
+        let mut rotated = ReusedAligned::zeros_in(reused!(Vec<f32>), self.signs.len() / PASSES);
         for ((x, q), m) in rotated.iter_mut().zip(query).zip(mean) {
             *x = q * scale - m;
         }
@@ -211,6 +233,7 @@ impl NeighbourCodes {
             lookup: LookupQuery::new(&rotated[..self.bits]),
             estimates: Cell::new(0),
             scale,
+            square: (metric != Metric::L2).then(|| self.query_length.powi(2)),
         }
     }
 

@@ -164,7 +164,7 @@ struct Walks<'a> {
 }
 
 impl Walks<'_> {
-    /// Widens a walk until it has the exact answer. Adds its traces to `all`, and returns its last width.
+    /// Widens a walk until it has the exact answer. Adds its traces to `all`, and returns its [cost](Widening::cost).
     fn trace(
         &self,
         sample: &Sample,
@@ -210,16 +210,16 @@ impl Walks<'_> {
         };
 
         let mut walk = Widening::new(index, query, distance, self.method);
+        walk.allow_excess();
         let mut judge = Judge::new(index, query);
         let mut traces = Trace::all_of(sample);
-        let mut width = 0;
         for step in self.steps.clone() {
-            width = width_at(step);
-            let beam = walk.widen(width, self.cancel)?;
+            walk.widen(width_at(step), self.cancel)?;
+            let (beam, cost) = (walk.found(), walk.cost());
             judge.look_at(beam);
             let mut is_complete = true;
             for trace in &mut traces {
-                let evidence = judge.evidence(beam, trace.limit);
+                let evidence = judge.evidence(beam, trace.limit).costing(cost);
                 let found = found_in(beam, trace.limit);
                 trace.steps.push(Observed { evidence, found });
                 is_complete &= found == trace.limit;
@@ -228,7 +228,10 @@ impl Walks<'_> {
                 break;
             }
         }
+        for trace in &mut traces {
+            trace.steps.shrink_to_fit();
+        }
         all.append(&mut traces);
-        Ok(width)
+        Ok(walk.cost())
     }
 }

@@ -32,7 +32,7 @@ impl Search<'_> {
         exact: &dyn Fn(usize) -> f32,
     ) -> Answer {
         let compared = self.possible_hits(by_codes)?;
-        let keep = self.k + self.spare();
+        let keep = self.plan.k + self.spare();
         let mut nearest = Selection::new(keep, compared.len());
         for &Candidate { distance, node } in &compared {
             nearest.offer(Neighbor {
@@ -89,7 +89,7 @@ impl Search<'_> {
 
     /// Which codes a scan of this search begins with.
     fn code_scan(&self) -> SearchMethod {
-        match self.shape(0).scan().method {
+        match self.plan.first.shape.scan().method {
             SearchMethod::SignScan => SearchMethod::SignScan,
             _ => SearchMethod::CodeScan,
         }
@@ -98,7 +98,7 @@ impl Search<'_> {
     /// The distance beyond which no row is a hit, judged by the rows that have been compared by their codes.
     fn end_of_hits(&self, compared: &[Candidate], by_codes: &CodeDistances<'_>) -> f32 {
         let comparer = ByCodes::new(self, by_codes);
-        let mut ends = Selection::new(self.k, compared.len());
+        let mut ends = Selection::new(self.plan.k, compared.len());
         for &Candidate { distance, node } in compared {
             if distance <= ends.cutoff() {
                 let row = self.index.order()[node as usize];
@@ -128,9 +128,9 @@ impl Search<'_> {
         let encoder = index.signs.encoder(metric, encoder);
         let start = self.range_start();
         // In a range far from the query, all hits are about as far as the last one, and as easily lost.
-        let target = self.target.filter(|_| start.is_none());
+        let target = self.plan.target.filter(|_| start.is_none());
         let wanted = Wanted {
-            k: self.k,
+            k: self.plan.k,
             start,
             bound: f32::INFINITY,
             deviations: deviations(target.map(|it| it.recall)),

@@ -15,6 +15,7 @@ use super::{
 use crate::{
     calibration::{Evidence, JUDGED, Neighbourhood, Traits},
     kernel::{floats, prefetch, with_wide_vectors},
+    reused::{Reused, reused},
 };
 
 /// Number of a node's links whose length is measured.
@@ -34,7 +35,7 @@ pub(super) struct Judge<'a> {
     from_centre: f32,
     /// The hits so far, unless the index has records, which say the same.
     measured: Vec<(u32, Surroundings)>,
-    in_beam: Vec<u64>,
+    in_beam: Reused<Vec<u64>>,
     width: usize,
     traits: Traits,
 }
@@ -59,7 +60,7 @@ impl<'a> Judge<'a> {
             query_length,
             from_centre: floats::sum_of(query, centre, |x, mean| (scale * x - mean).powi(2)),
             measured: Vec::new(),
-            in_beam: Vec::new(),
+            in_beam: reused!(Vec<u64>),
             width: 1,
             traits: Traits::default(),
         }

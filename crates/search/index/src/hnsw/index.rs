@@ -17,6 +17,7 @@ use super::{
     blocks::{Encoder, NeighbourCodes, Records, derived_bits},
     checks::{check_levels, check_permutation},
     layout::HnswLayout,
+    plan::HnswPlan,
     search::Search,
     target::HnswEffort,
     tuning::Tuning,
@@ -412,13 +413,14 @@ impl HnswIndex {
         cancel: &Cancel,
     ) -> Result<(Vec<Neighbor>, SearchStats), Cancelled> {
         let wanted = Wanted::Hits(within, read_ahead);
-        let (found, stats) = self.run(data, query, k, effort, allow, wanted, cancel)?;
+        let plan = self.plan_in_range(data, k, effort, allow, within.from != Bound::Unbounded);
+        let (found, stats) = self.run(data, query, &plan, allow, wanted, cancel)?;
         Ok((found.exact, stats))
     }
 
     /// Returns the candidates that [`Self::search`] would rescore, with estimated distances.
     /// Vectors are read only for rows whose codes are unreliable, or for all candidates if the
-    /// index has no codes.
+    /// index has no codes. `plan` must be for the same `allow`.
     ///
     /// # Errors
     /// [`Cancelled`] soon after `cancel` is set.
@@ -429,8 +431,7 @@ impl HnswIndex {
         &self,
         data: &VectorData<'_>,
         query: &QueryVector,
-        k: usize,
-        effort: HnswEffort,
+        plan: &HnswPlan,
         allow: AllowedRows<'_>,
         cancel: &Cancel,
     ) -> Result<(Estimates, SearchStats), Cancelled> {
@@ -438,7 +439,7 @@ impl HnswIndex {
             Some(_) => Wanted::Estimates,
             None => Wanted::Hits(&DistanceRange::ALL, None),
         };
-        self.run(data, query, k, effort, allow, wanted, cancel)
+        self.run(data, query, plan, allow, wanted, cancel)
     }
 
     /// Returns the allowed rows in the final beam of one walk of width `ef`, at least half of `ef`,
@@ -462,24 +463,22 @@ impl HnswIndex {
             Some(_) => Wanted::Beam,
             None => Wanted::Hits(&DistanceRange::ALL, None),
         };
-        let effort = HnswEffort::Beam(ef);
-        self.run(data, query, ef.div_ceil(2), effort, allow, wanted, cancel)
+        let plan = self.plan(data, ef.div_ceil(2), HnswEffort::Beam(ef), allow);
+        self.run(data, query, &plan, allow, wanted, cancel)
     }
 
-    #[expect(clippy::too_many_arguments, reason = "the arguments of `search`")]
     fn run(
         &self,
         data: &VectorData<'_>,
         query: &QueryVector,
-        k: usize,
-        effort: HnswEffort,
+        plan: &HnswPlan,
         allow: AllowedRows<'_>,
         wanted: Wanted<'_>,
         cancel: &Cancel,
     ) -> Result<(Estimates, SearchStats), Cancelled> {
         assert!(self.fits(data), "the vectors are not those of the index");
         cancel.check()?;
-        if k == 0 || self.is_empty() {
+        if plan.k == 0 || self.is_empty() {
             let stats = SearchStats {
                 method: SearchMethod::ExactScan,
                 distances: 0,
@@ -492,12 +491,11 @@ impl HnswIndex {
             Wanted::Hits(within, read_ahead) => (within, read_ahead),
             Wanted::Estimates | Wanted::Beam => (&DistanceRange::ALL, None),
         };
-        let (ef, target) = match tuning.effort_for(query, effort) {
-            HnswEffort::Beam(ef) => (tuning.width(k, ef), None),
-            HnswEffort::Recall(target) if within.from == Bound::Unbounded => (k, Some(target)),
-            HnswEffort::Recall(target) => {
-                (tuning.width(k, self.width_in_range(target)), Some(target))
-            }
+        let effort = tuning.effort_for(query, plan.effort);
+        let plan = if effort == plan.effort {
+            *plan
+        } else {
+            self.plan_in_range(data, plan.k, effort, allow, within.from != Bound::Unbounded)
         };
         let search = Search {
             index: self,
@@ -505,9 +503,7 @@ impl HnswIndex {
             tuning,
             data,
             query,
-            k,
-            ef,
-            target,
+            plan,
             allow,
             within,
             read_ahead,

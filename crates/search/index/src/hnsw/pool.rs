@@ -5,6 +5,7 @@
 //! is `new[i] = max(old[i - 1], min(old[i], x))`, where no step depends on another.
 
 use super::walk::Candidate;
+use crate::reused::{Reused, reused};
 
 /// Number of entries that are handled without a branch.
 const GROUP: usize = 16;
@@ -55,11 +56,6 @@ impl Pool {
         self.groups
             .resize(self.width.div_ceil(GROUP), [FREE; GROUP]);
         reached
-    }
-
-    /// Number of slots.
-    pub(super) fn width(&self) -> usize {
-        self.width
     }
 
     /// The distance at this position; infinite if the slot is free.
@@ -151,15 +147,15 @@ impl Pool {
 /// A pool that also remembers the nodes for which it had no room, so that it can grow.
 pub(super) struct Beam {
     pub(super) pool: Pool,
-    offered: Vec<Candidate>,
+    offered: Reused<Vec<Candidate>>,
 }
 
 impl Beam {
-    /// Creates an empty beam with one slot.
-    pub(super) fn new() -> Self {
+    /// Creates an empty beam with `width` slots, at least 1.
+    pub(super) fn new(width: usize) -> Self {
         Self {
-            pool: Pool::new(1),
-            offered: Vec::with_capacity(1024),
+            pool: Pool::new(width),
+            offered: reused!(Vec<Candidate>),
         }
     }
 
@@ -174,6 +170,9 @@ impl Beam {
 
     /// Grows the pool to `width` slots, and fills the new ones with nodes that had no room.
     pub(super) fn widen(&mut self, width: usize) {
+        if width <= self.pool.width {
+            return;
+        }
         let reached = self.pool.widen(width);
         for &candidate in self.offered.iter().rev() {
             if self.pool.admits(candidate.distance) & (candidate.distance > reached) {

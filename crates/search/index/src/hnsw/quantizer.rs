@@ -11,6 +11,7 @@ use crate::{
         codes::{CodeQuery, PAD},
         floats, ordered, with_wide_vectors,
     },
+    reused::reused,
     rows::FloatRows,
 };
 
@@ -141,9 +142,11 @@ impl QuantizedQuery {
 
     #[inline(always)]
     fn quantize(query: &[f32], metric: Metric, scale: f32, mean: &[f32]) -> Self {
-        let mut narrow = vec![0; query.len().next_multiple_of(PAD)];
+        let mut narrow = reused!(Vec<i8>);
+        narrow.resize(query.len().next_multiple_of(PAD), 0);
         let step = if metric == Metric::L2 {
-            let mut centred = query.to_vec();
+            let mut centred = reused!(Vec<f32>);
+            centred.extend_from_slice(query);
             floats::centre(&mut centred, mean);
             floats::quantize(&centred, &mut narrow)
         } else {
@@ -161,7 +164,7 @@ impl QuantizedQuery {
             _ => (floats::dot(query, query) / 12.0, 0.0),
         };
         Self {
-            codes: CodeQuery::new(narrow),
+            codes: CodeQuery::new(narrow.to_vec()),
             variance,
             scale,
             base,

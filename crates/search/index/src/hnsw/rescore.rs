@@ -78,7 +78,7 @@ impl<'a> Rescore<'a> {
                 from: search.within.from,
                 to: Bound::Unbounded,
             },
-            hits: Vec::with_capacity(search.k.min(index.len()) + 1),
+            hits: Vec::with_capacity(search.plan.k.min(index.len()) + 1),
             seen: Visited::take(index.len()),
             open: Vec::new(),
             error: 0.0,
@@ -108,7 +108,7 @@ impl<'a> Rescore<'a> {
         };
         // The addresses of all rows are translated at the same time, which otherwise takes longer than
         // reading them.
-        let certain = search.k.max(MARGIN_SAMPLE);
+        let certain = search.plan.k.max(MARGIN_SAMPLE);
         let read_ahead = |candidate: Option<&Candidate>| {
             if let Some((read_ahead, candidate)) = search.read_ahead.zip(candidate) {
                 read_ahead(search.index.data_row(candidate.node));
@@ -122,7 +122,7 @@ impl<'a> Rescore<'a> {
         for ahead in nearest.iter().take(ROWS_AHEAD) {
             prefetch(row(ahead));
         }
-        if let Some(last) = nearest.get(search.k - 1).or(nearest.last()) {
+        if let Some(last) = nearest.get(search.plan.k - 1).or(nearest.last()) {
             let deviation = self.distance.deviation(last.distance);
             self.error = self.error.max(DEVIATIONS_MIN * deviation);
         }
@@ -146,10 +146,10 @@ impl<'a> Rescore<'a> {
     fn add_estimates(&mut self, nearest: &[Candidate]) -> Result<bool, Cancelled> {
         let search = self.search;
         search.cancel.check()?;
-        if let Some(last) = nearest.get(search.k - 1).or(nearest.last()) {
+        if let Some(last) = nearest.get(search.plan.k - 1).or(nearest.last()) {
             self.error = DEVIATIONS_ASSUMED * self.distance.deviation(last.distance);
         }
-        for candidate in nearest.iter().take(search.k + MARGIN_SAMPLE) {
+        for candidate in nearest.iter().take(search.plan.k + MARGIN_SAMPLE) {
             if search.index.records().is_none() {
                 prefetch_line(&search.index.order()[candidate.node as usize]);
             }
@@ -157,11 +157,11 @@ impl<'a> Rescore<'a> {
         }
         self.listed
             .estimated
-            .reserve(nearest.len().min(search.k + MARGIN_SAMPLE));
+            .reserve(nearest.len().min(search.plan.k + MARGIN_SAMPLE));
         let mut ruled_out = false;
         for (i, &candidate) in nearest.iter().enumerate() {
             let is_outlier = self.seen.contains(candidate.node);
-            if i < search.k.max(MARGIN_SAMPLE) || candidate.distance <= self.bound(1.0) {
+            if i < search.plan.k.max(MARGIN_SAMPLE) || candidate.distance <= self.bound(1.0) {
                 self.possible += usize::from(is_outlier);
                 self.offer(candidate);
                 continue;
@@ -258,7 +258,7 @@ impl<'a> Rescore<'a> {
 
     /// Number of candidates that codes could not tell from the hits.
     pub(super) fn unclear(&self) -> usize {
-        self.possible.saturating_sub(self.search.k)
+        self.possible.saturating_sub(self.search.plan.k)
     }
 
     /// The hits, nearest first, or the estimates.
@@ -285,7 +285,7 @@ impl<'a> Rescore<'a> {
 
     /// The distance of the last hit, plus this number of margins for the error of codes.
     fn bound(&self, margins: f32) -> f32 {
-        let last = self.hits.get(self.search.k - 1);
+        let last = self.hits.get(self.search.plan.k - 1);
         let last = last.map_or(f32::INFINITY, |hit| hit.distance);
         ordered(last + margins * self.margin())
     }
@@ -339,6 +339,6 @@ impl<'a> Rescore<'a> {
             _ => self.hits.len(),
         };
         self.hits.insert(place, hit);
-        self.hits.truncate(self.search.k);
+        self.hits.truncate(self.search.plan.k);
     }
 }

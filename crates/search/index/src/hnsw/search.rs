@@ -11,18 +11,17 @@ use super::{
     distances::{CodeDistances, ExactDistances},
     filtered_block_walk::{PassingPool, walk_blocks},
     index::HnswIndex,
+    plan::{Attempt, HnswPlan},
     rescore::Rescore,
-    target::HnswEffort,
     tuning::Tuning,
     walk::{Candidate, FilteredWalkParams, NodeDistance, NodeFilter, nearest, nearest_passing},
     widening::Widening,
 };
 use crate::{
     allow::{AllowedRows, BitSet},
-    calibration::RecallTarget,
     estimates::{Estimate, Estimates},
     kernel::Scan,
-    method::{GraphCodes, SearchShape},
+    method::SearchShape,
     rows::float_query,
     search::{Cancel, Cancelled, DistanceRange, Neighbor, SearchMethod, SearchStats, TopK},
     vectors::{QueryVector, VectorData},
@@ -42,11 +41,7 @@ pub(super) struct Search<'a> {
     pub(super) tuning: &'a Tuning,
     pub(super) data: &'a VectorData<'a>,
     pub(super) query: &'a QueryVector,
-    pub(super) k: usize,
-    pub(super) ef: usize,
-    /// The recall target. If set, it decides the beam width, and `ef` is `k` unless the range has a
-    /// lower bound.
-    pub(super) target: Option<RecallTarget>,
+    pub(super) plan: HnswPlan,
     pub(super) allow: AllowedRows<'a>,
     pub(super) within: &'a DistanceRange,
     /// Whether to return only estimates, which the caller rescores with the vectors.
@@ -83,8 +78,8 @@ pub(super) type Answer = Result<(Estimates, SearchMethod), Cancelled>;
 impl Search<'_> {
     pub(super) fn hits(&self, exact: &dyn Fn(usize) -> f32) -> Answer {
         let index = self.index;
-        let shape = self.shape(0);
-        if shape.choose().method == SearchMethod::ExactScan {
+        let Attempt { shape, method, .. } = &self.plan.first;
+        if *method == SearchMethod::ExactScan {
             return self.scan(exact);
         }
         let by_vectors = ExactDistances {
@@ -97,7 +92,7 @@ impl Search<'_> {
             if self.range_start().is_some() {
                 return self.hits_beyond(&by_vectors);
             }
-            return match self.walk_wide_enough(shape, &wide, &by_vectors, exact)? {
+            return match self.walk_wide_enough(&wide, &by_vectors, exact)? {
                 Some(answer) => Ok(answer),
                 None => self.scan(exact),
             };
@@ -108,27 +103,11 @@ impl Search<'_> {
                 None => self.scan_codes_from(start, &by_codes.in_order(), exact),
             };
         }
-        match self.walk_wide_enough(shape, &wide, &by_codes, exact)? {
+        match self.walk_wide_enough(&wide, &by_codes, exact)? {
             Some(answer) => Ok(answer),
             None if shape.scan().method == SearchMethod::ExactScan => self.scan(exact),
             None => self.scan_codes(&by_codes.in_order(), exact),
         }
-    }
-
-    /// What decides the method of this search, if its beam has `extra` more slots.
-    pub(super) fn shape(&self, extra: usize) -> SearchShape {
-        let effort = match self.target {
-            Some(target) => HnswEffort::Recall(target),
-            None => HnswEffort::Beam(self.ef.saturating_add(extra)),
-        };
-        let passing = matches!(self.allow, AllowedRows::Bits(_)).then(|| self.allowed());
-        let wanted = self.k.saturating_add(extra);
-        let mut shape = self.index.shape(self.k, wanted, effort, passing);
-        // A repeated, wider walk does not use blocks, because their estimates guide it worse.
-        if extra > 0 && shape.codes == GraphCodes::Blocks {
-            shape.codes = GraphCodes::Bytes;
-        }
-        shape
     }
 
     /// The hits of a walk. `None` if a scan is the better choice.
@@ -138,20 +117,24 @@ impl Search<'_> {
     /// query is far from all rows, or if a few groups of near-duplicates fill the beam.
     fn walk_wide_enough<D: NodeDistance>(
         &self,
-        mut shape: SearchShape,
         query: &[f32],
         distance: &D,
         exact: &dyn Fn(usize) -> f32,
     ) -> Result<Option<(Estimates, SearchMethod)>, Cancelled> {
-        let mut extra = 0;
-        let mut method = shape.choose().method;
-        while method.is_walk() {
-            let found = if let Some(target) = self.target {
-                self.walk_to_target(target, &shape, method, extra, query, distance)?
+        let mut attempt = self.plan.first;
+        while attempt.method.is_walk() {
+            let Attempt {
+                mut extra,
+                shape,
+                method,
+                steps,
+            } = attempt;
+            let found = if let Some(steps) = &steps {
+                self.walk_to_target(&attempt, steps, query, distance)?
             } else {
                 // A walk with too few nodes did not reach all of the graph.
                 let found = self.walk(&shape, method, extra, query, distance)?;
-                found.filter(|it| it.len() >= self.k.min(shape.passing()))
+                found.filter(|it| it.len() >= self.plan.k.min(shape.passing()))
             };
             let Some(found) = found else {
                 return Ok(None);
@@ -160,10 +143,10 @@ impl Search<'_> {
                 return Ok(Some((self.listed(&found), method)));
             }
             let is_far = |first: &Candidate| {
-                self.target.is_none() && self.tuning.is_far(query, first.distance)
+                self.plan.target.is_none() && self.tuning.is_far(query, first.distance)
             };
             if extra == 0 && (found.first().is_some_and(is_far) || self.mostly_in_groups(&found)) {
-                extra = EXTRA_PER_PLACE * self.target.map_or(self.ef, |_| found.len());
+                extra = EXTRA_PER_PLACE * self.plan.target.map_or(self.plan.ef, |_| found.len());
             } else {
                 let mut rescore = Rescore::new(self, exact, distance)?;
                 let cut_off = !rescore.add(&found)? && rescore.is_crowded(&found);
@@ -174,8 +157,7 @@ impl Search<'_> {
                 }
                 extra = (2 * extra).max(unclear + unclear / 4).max(self.spare());
             }
-            shape = self.shape(extra);
-            method = shape.choose().method;
+            attempt = self.plan.attempt(self.index, extra);
         }
         Ok(None)
     }
@@ -212,7 +194,7 @@ impl Search<'_> {
         distance: &D,
     ) -> Result<Option<Vec<Candidate>>, Cancelled> {
         let index = self.index;
-        let width = self.ef + extra;
+        let width = self.plan.ef + extra;
         if method == SearchMethod::RankedWalk && matches!(self.allow, AllowedRows::All) {
             let mut walk = Widening::new(index, query, distance, method);
             let found = walk.widen(width, self.cancel)?.to_vec();
@@ -232,10 +214,10 @@ impl Search<'_> {
         let AllowedRows::Bits(bits) = self.allow else {
             return nearest(index.base(), start, width, distance, self.cancel).map(Some);
         };
-        let settled = shape.settled(self.ef) + extra;
+        let settled = shape.settled(self.plan.ef) + extra;
         let params = FilteredWalkParams {
             settled,
-            keep: settled.max(self.k + self.spare() + extra),
+            keep: settled.max(self.plan.k + self.spare() + extra),
             budget: shape.forced.map_or(shape.passing(), |_| shape.rows),
         };
         let filter = self.filter(bits);
@@ -252,7 +234,7 @@ impl Search<'_> {
         distance: &D,
     ) -> Result<Option<Vec<Candidate>>, Cancelled> {
         let start = self.index.start(distance);
-        let (width, detour) = shape.ranked_pool(self.ef);
+        let (width, detour) = shape.ranked_pool(self.plan.ef);
         let pool = PassingPool::new(width, detour, self.filter(bits));
         // A filter may pass far fewer rows near this query than elsewhere.
         let expected = shape.slots(SearchMethod::RankedWalk) as usize;
@@ -290,7 +272,7 @@ impl Search<'_> {
     /// Number of nodes besides the hits that a walk or a scan keeps for the exact comparison.
     /// Ordinary rows need fewer.
     pub(super) fn spare(&self) -> usize {
-        self.k.max(20)
+        self.plan.k.max(20)
     }
 
     /// The filter of a walk.
@@ -323,7 +305,7 @@ impl Search<'_> {
 
     /// Compares every allowed row exactly.
     pub(super) fn scan(&self, exact: &dyn Fn(usize) -> f32) -> Answer {
-        let mut top = TopK::new(self.k, self.index.len());
+        let mut top = TopK::new(self.plan.k, self.index.len());
         for (i, data_row) in self.allowed_rows().into_iter().enumerate() {
             if i % ROWS_PER_POLL == 0 {
                 self.cancel.check()?;

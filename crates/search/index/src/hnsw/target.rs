@@ -5,13 +5,14 @@ use std::borrow::Cow;
 use super::{
     evidence::Judge,
     index::HnswIndex,
+    plan::Attempt,
     search::Search,
     walk::{Candidate, NodeDistance},
     widening::Widening,
 };
 use crate::{
     allow::AllowedRows,
-    calibration::{Calibration, JUDGED, Next, RecallTarget, step_of, width_at},
+    calibration::{Calibration, JUDGED, Next, RecallTarget, Rule, step_of, width_at},
     method::{BeamWidth, SearchShape},
     search::{Cancelled, SearchMethod},
 };
@@ -27,6 +28,39 @@ pub enum HnswEffort {
     Beam(usize),
     /// Widen the beam until this recall target is reached.
     Recall(RecallTarget),
+}
+
+/// The steps of a walk to a recall target.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Steps {
+    recall: f32,
+    /// Number of hits for which the recall counts.
+    limit: usize,
+    /// The rule if no other node comes before the last of those hits.
+    rule: Rule,
+    first: usize,
+    /// The step that costs as much as a scan.
+    last: usize,
+}
+
+impl Steps {
+    /// The steps of a walk that keeps `wanted` allowed rows.
+    pub(super) fn new(
+        index: &HnswIndex,
+        target: RecallTarget,
+        wanted: usize,
+        shape: &SearchShape,
+        method: SearchMethod,
+    ) -> Self {
+        let limit = target.limit.clamp(1, shape.limit.max(1));
+        Self {
+            recall: target.recall,
+            limit,
+            rule: index.rules().rule(target.recall, limit),
+            first: index.steps(target, wanted, shape.passing()).0,
+            last: step_of(shape.width_max(method)),
+        }
+    }
 }
 
 impl HnswIndex {
@@ -71,29 +105,30 @@ impl HnswIndex {
 }
 
 impl Search<'_> {
-    /// The nearest allowed nodes: at least `extra` more than the hits.
+    /// The nearest allowed nodes: at least [`Attempt::extra`] more than the hits.
     /// `None` if the walk has become so long that a scan is cheaper.
     pub(super) fn walk_to_target<D: NodeDistance>(
         &self,
-        target: RecallTarget,
-        shape: &SearchShape,
-        method: SearchMethod,
-        extra: usize,
+        attempt: &Attempt,
+        steps: &Steps,
         query: &[f32],
         distance: &D,
     ) -> Result<Option<Vec<Candidate>>, Cancelled> {
         let index = self.index;
         let rules = self.index.rules();
-        let wanted = self.k + extra;
-        let limit = target.limit.clamp(1, self.k);
+        let wanted = self.plan.k + attempt.extra;
+        let Steps { limit, last, .. } = *steps;
         let is_filtered = matches!(self.allow, AllowedRows::Bits(_));
-        let last = step_of(shape.width_max(method));
-        let (mut step, _) = index.steps(target, wanted, shape.passing());
-        let mut walk = Widening::new(index, query, distance, method);
+        let mut step = steps.first;
+        let mut walk = Widening::new(index, query, distance, attempt.method);
+        if rules.counts_excess {
+            walk.allow_excess();
+        }
         let mut judge = Judge::new(index, query);
-        let mut hits = Vec::new();
+        let mut hits = Vec::with_capacity(2 * wanted);
         let found = loop {
-            let beam = walk.widen(width_at(step).max(wanted), self.cancel)?;
+            walk.widen(width_at(step).max(wanted), self.cancel)?;
+            let beam = walk.found();
             hits.clear();
             hits.extend(
                 beam.iter()
@@ -104,9 +139,14 @@ impl Search<'_> {
             // how many nodes come before the last hit.
             let last_hit = hits.get(limit - 1).filter(|_| hits.len() >= wanted);
             let next = if let Some(end) = beam.iter().position(|c| Some(c) == last_hit) {
-                let rule = rules.rule(target.recall, end + 1);
+                let rule = if end + 1 == limit {
+                    steps.rule
+                } else {
+                    rules.rule(steps.recall, end + 1)
+                };
                 judge.look_at(beam);
-                rules.next(&rule, judge.evidence(&hits, limit), step, last)
+                let seen = judge.evidence(&hits, limit).costing(walk.cost());
+                rules.next(&rule, seen, step, last)
             } else {
                 Next::Widen(step_of(beam.len() * wanted / (hits.len() + 1)).max(step + 1))
             };

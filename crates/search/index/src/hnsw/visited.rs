@@ -58,21 +58,6 @@ impl Visited {
         mask
     }
 
-    /// For each of `nodes`, a number that is 0 unless the node is in the set.
-    #[inline(always)]
-    pub(super) fn contained(&self, nodes: &[u32; 32]) -> [u32; 32] {
-        let last = self.words.len() - 1;
-        let words = &self.words[..=last];
-        let mut found = [0; 32];
-        for (found, &node) in found.iter_mut().zip(nodes) {
-            *found = words[(node as usize / PER_WORD).min(last)];
-        }
-        for (found, &node) in found.iter_mut().zip(nodes) {
-            *found &= 2 << (node % PER_WORD as u32 * 2);
-        }
-        found
-    }
-
     /// Adds `node`. Returns whether it was not in the set yet.
     #[inline(always)]
     pub(super) fn insert(&mut self, node: u32) -> bool {

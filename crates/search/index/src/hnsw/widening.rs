@@ -6,19 +6,30 @@
 use super::{
     index::HnswIndex,
     pool::Beam,
-    ranked_walk::RankedWalk,
+    ranked_walk::{NodesPerSlot, RankedWalk},
     walk::{Candidate, NodeDistance, Queue},
 };
-use crate::search::{Cancel, Cancelled, SearchMethod};
+use crate::{
+    reused::{Reused, reused},
+    search::{Cancel, Cancelled, SearchMethod},
+};
+
+/// The beam of a ranked walk has a multiple of this many slots, so that most steps need not refill it.
+const SLOTS_AT_A_TIME: usize = 32;
 
 /// A walk in progress.
 pub(super) struct Widening<'a, D> {
     beam: Beam,
     /// The nodes of the beam when the walk last ended, nearest first.
-    found: Vec<Candidate>,
+    found: Reused<Vec<Candidate>>,
     way: Way<'a, D>,
+    per_slot: NodesPerSlot,
 }
 
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a box would cost each query an allocation"
+)]
 enum Way<'a, D> {
     Links(Queue<'a, D>),
     Ranked(RankedWalk<'a, D>),
@@ -43,10 +54,19 @@ impl<'a, D: NodeDistance> Widening<'a, D> {
             _ => Way::Links(Queue::new(index.base(), start, distance)),
         };
         Self {
-            beam: Beam::new(),
-            found: Vec::with_capacity(64),
+            beam: Beam::new(match way {
+                Way::Links(_) => 1,
+                Way::Ranked(_) => SLOTS_AT_A_TIME,
+            }),
+            found: reused!(Vec<Candidate>),
             way,
+            per_slot: NodesPerSlot::Few,
         }
+    }
+
+    /// Lets the walk cost more than the price of its beam.
+    pub(super) fn allow_excess(&mut self) {
+        self.per_slot = NodesPerSlot::Many;
     }
 
     /// Resumes the walk with beam width `width`, and returns the beam, nearest first.
@@ -56,14 +76,32 @@ impl<'a, D: NodeDistance> Widening<'a, D> {
         cancel: &Cancel,
     ) -> Result<&[Candidate], Cancelled> {
         let beam = &mut self.beam;
-        beam.widen(width);
         match &mut self.way {
-            Way::Links(queue) => follow_links(queue, beam, cancel)?,
-            Way::Ranked(walk) => walk.run(beam, cancel)?,
+            Way::Links(queue) => {
+                beam.widen(width);
+                follow_links(queue, beam, cancel)?;
+            }
+            Way::Ranked(walk) => {
+                beam.widen(width.next_multiple_of(SLOTS_AT_A_TIME));
+                walk.run(beam, width, self.per_slot, cancel)?;
+            }
         }
         self.found.clear();
         self.found.extend(beam.pool.nodes_from(0).take(width));
         Ok(&self.found)
+    }
+
+    /// What [`Self::widen`] has returned last.
+    pub(super) fn found(&self) -> &[Candidate] {
+        &self.found
+    }
+
+    /// The beam width whose [price](crate::method) the walk has cost so far. It is at least its own.
+    pub(super) fn cost(&self) -> usize {
+        match &self.way {
+            Way::Links(..) => self.found.len(),
+            Way::Ranked(walk) => self.found.len().max(walk.cost()),
+        }
     }
 
     /// Number of estimates from blocks so far.

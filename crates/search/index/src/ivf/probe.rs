@@ -29,6 +29,7 @@ use crate::{
         ones, prefetch, with_wide_vectors,
     },
     ranges::ReadError,
+    reused::Reused,
     rows::{float_query, normalise},
     search::{Cancel, Cancelled, DistanceRange, Neighbor, TopK},
     vectors::QueryVector,
@@ -103,7 +104,7 @@ pub(super) fn unknown(row: u32) -> Estimate {
 
 /// A query, mapped into the index's centred, scaled and rotated space.
 struct Query {
-    point: Vec<f32>,
+    point: Reused<Vec<f32>>,
     lookup: LookupQuery,
     codes: CodeQuery,
     size: Size,

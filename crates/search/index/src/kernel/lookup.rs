@@ -17,7 +17,7 @@
 use std::sync::LazyLock;
 
 use super::{floats, greater, with_wide_vectors};
-use crate::aligned::Aligned;
+use crate::{aligned::ReusedAligned, reused::reused};
 
 /// Rows of a block.
 pub(crate) const ROWS: usize = 32;
@@ -117,7 +117,7 @@ pub(crate) struct Bounds {
 pub(crate) struct LookupQuery {
     kernel: LookupKernel,
     /// 16 bytes per group: the sum for each combination of its bits.
-    tables: Aligned<u8>,
+    tables: ReusedAligned<u8>,
     unit: f32,
     shift: f32,
 }
@@ -141,12 +141,13 @@ impl LookupQuery {
         let unit = 2.0 * floats::largest(query) / f32::from(LEVEL_MAX);
         let unit = if unit.is_normal() { unit } else { 1.0 };
         let inverse = 2.0 / unit;
-        let mut levels = vec![0; query.len()];
+        let mut levels = reused!(Vec<i8>);
+        levels.resize(query.len(), 0);
         for (level, x) in levels.iter_mut().zip(query) {
             *level = floats::round_within(x * inverse, LEVEL_MAX);
         }
         let total: u32 = levels.iter().map(|x| u32::from(x.unsigned_abs())).sum();
-        let mut tables = Aligned::<u8>::zeros(query.len() * 4);
+        let mut tables = ReusedAligned::zeros_in(reused!(Vec<u8>), query.len() * 4);
         let groups = levels.as_chunks::<4>().0;
         for (table, group) in tables.as_chunks_mut::<16>().0.iter_mut().zip(groups) {
             let part = |bit: usize| PARTS[bit][(group[bit] + LEVEL_MAX) as usize % 32];

@@ -234,7 +234,7 @@ impl SignEncoder {
             let size = floats::sum_of(&weights, &self.centre, |a, b| (a * b).abs());
             (-floats::dot(&weights, &self.centre) - ROUNDING * size, -1.0)
         };
-        for weight in &mut weights {
+        for weight in weights.iter_mut() {
             *weight *= factor;
         }
         let square = Some(floats::dot(&weights, &weights)).filter(|it| SQUARES.contains(it))?;

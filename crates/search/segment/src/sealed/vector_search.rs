@@ -1,10 +1,13 @@
 //! Searches the allowed rows of one column, by the index or the scan that [`super::plan`] has chosen.
 
-use std::{cell::Cell, ops::Bound};
+use std::{
+    cell::{Cell, OnceCell},
+    ops::Bound,
+};
 
 use holdfast_index::{
-    AllowedRows, Cancel, DistanceRange, Estimates, FlatCodes, HnswEffort, IvfIndex, IvfSearch,
-    Neighbor, QueryVector, RankedNeighbor,
+    AllowedRows, Cancel, DistanceRange, Estimates, FlatCodes, HnswEffort, HnswPlan, IvfIndex,
+    IvfSearch, Neighbor, QueryVector, RankedNeighbor,
 };
 
 use super::{
@@ -41,6 +44,8 @@ pub(super) struct VectorSearch<'a> {
     /// scanned.
     pub(super) passing_in_segment: usize,
     pub(super) plan: Plan<'a>,
+    /// How a graph finds the [candidates](Self::candidates) of each query vector.
+    pub(super) graph_plan: OnceCell<HnswPlan>,
     /// The codes by which an exact search rules out most rows.
     pub(super) codes: Option<&'a FlatCodes>,
     /// Prefetches the vectors that an index or a scan compares during its own search.
@@ -72,6 +77,7 @@ impl<'a> VectorSearch<'a> {
             } else {
                 allowed
             },
+            graph_plan: OnceCell::new(),
             codes: None,
             prefetch: None,
             cancel,
@@ -106,7 +112,8 @@ impl<'a> VectorSearch<'a> {
         }
     }
 
-    /// The allowed rows that may be hits. A scan may leave out those whose rank is beyond `bound`.
+    /// The allowed rows that may be hits. A scan may leave out those whose rank is beyond `bound`. `beam` must
+    /// be the same for all query vectors.
     pub(super) fn candidates(
         &self,
         query: &QueryVector,
@@ -122,7 +129,7 @@ impl<'a> VectorSearch<'a> {
             return Ok(self.flat(query, k, bound)?.into());
         }
         let (wanted, limit) = Beam::limits(beam, self.spec);
-        let Some(found) = self.estimated(query, wanted, graph_effort(self.spec, limit))? else {
+        let Some(found) = self.estimated(query, wanted, limit)? else {
             return Ok(self.nearest(query, k)?.into());
         };
         if found.len() < wanted.min(self.passing) {
@@ -168,13 +175,13 @@ impl<'a> VectorSearch<'a> {
         Ok(None)
     }
 
-    /// The candidates of the index for the `k` nearest rows. `None` if it gives no estimates for
-    /// this search.
+    /// The candidates of the index for the `k` nearest rows, of which `limit` count for the recall. `None`
+    /// if it gives no estimates for this search.
     fn estimated(
         &self,
         query: &QueryVector,
         k: usize,
-        effort: HnswEffort,
+        limit: usize,
     ) -> Result<Option<Estimates>, SegmentError> {
         // Only exact distances tell which rows are beyond a lower bound.
         let (Plan::Index(index), Bound::Unbounded) = (&self.plan, self.spec.within.from) else {
@@ -184,8 +191,10 @@ impl<'a> VectorSearch<'a> {
             VectorIndex::Hnsw(graph) => {
                 let data = self.column.data()?;
                 let graph = graph.for_query();
+                let plan = || graph.plan(&data, k, graph_effort(self.spec, limit), self.allow());
+                let plan = self.graph_plan.get_or_init(plan);
                 let (found, stats) =
-                    graph.estimate(&data, query, k, effort, self.allow(), self.cancel)?;
+                    graph.estimate(&data, query, plan, self.allow(), self.cancel)?;
                 self.count(stats.method.into(), stats.distances);
                 Ok(Some(found))
             }

@@ -11,8 +11,8 @@ use crate::{
 
 /// Bytes of a list on the heap, besides its elements: its header, and what the allocator adds.
 const LIST: u64 = 40;
-/// Bytes of a build that do not depend on the number of rows.
-const FIXED: u64 = 1 << 20;
+/// Bytes of a build that do not depend on the number of rows, mostly for the samples of its calibration.
+const FIXED: u64 = 2 << 20;
 /// Bytes that `hnsw_rs` keeps per row besides its links: mainly a list for each of 16 possible
 /// levels.
 const POINT: u64 = 640;

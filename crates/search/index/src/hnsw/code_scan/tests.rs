@@ -11,9 +11,9 @@ use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::*;
 use crate::{
-    BitSet, Cancel, DistanceRange, Forced, HnswIndex, HnswParams, QueryVector, RecallTarget,
-    SignCodes, VectorData, build_hnsw, flat_search, kernel::with_distance, rows::float_query,
-    sign_scan::tests::no_memory,
+    BitSet, Cancel, DistanceRange, Forced, HnswEffort, HnswIndex, HnswParams, HnswPlan,
+    QueryVector, RecallTarget, SignCodes, VectorData, build_hnsw, flat_search,
+    kernel::with_distance, rows::float_query, sign_scan::tests::no_memory,
 };
 
 /// Number of rows, chosen so that the last block is not full.
@@ -107,15 +107,16 @@ impl Rows {
         recall: Option<f32>,
         cancel: &'a Cancel,
     ) -> Search<'a> {
+        let to_recall = |recall| HnswEffort::Recall(RecallTarget::new(recall, 10));
+        let effort = recall.map_or(HnswEffort::Beam(400), to_recall);
+        let passing = matches!(allow, AllowedRows::Bits(_)).then(|| allow.count(index.len()));
         Search {
             index,
             blind_spots: index.blind_spots(data, &drop),
             tuning: index.tuning(data, &drop),
             data,
             query,
-            k: 10,
-            ef: 400,
-            target: recall.map(|recall| RecallTarget::new(recall, 10)),
+            plan: HnswPlan::new(index, 10, effort, 400, passing),
             allow,
             within: &DistanceRange::ALL,
             only_estimates: false,
