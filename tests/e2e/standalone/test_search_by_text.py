@@ -74,7 +74,7 @@ def test_every_way_gives_the_hits_of_the_hybrid_search(served: Server, pets: Mil
     assert keys(Shell(served)("search", "pets", "cat")) == BEST
     with closing(Rest(served.uri)) as rest:
         assert keys(rest("entities/search", collectionName="pets", data=["cat"])) == BEST
-        assert "annsField" in rest.refused("entities/search", collectionName="pets", data=[vector("cat")])[1]
+        assert "anns_field" in rest.refused("entities/search", collectionName="pets", data=[vector("cat")])[1]
 
 
 def test_node_searches_without_a_field(served: Server, pets: MilvusClient) -> None:

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use holdfast_proto::{
     kv::{Params, get, pair},
     milvus::{
@@ -10,7 +11,7 @@ use holdfast_proto::{
     },
 };
 use holdfast_runtime::Reservation;
-use holdfast_types::{limits::MAX_HYBRID_REQUESTS, spelling};
+use holdfast_types::{VectorType, limits::MAX_HYBRID_REQUESTS, spelling};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -23,7 +24,7 @@ use crate::{
         ranking::{self, FunctionChain, Highlighter},
         rows::RowsReply,
         schema,
-        search_data::{Queries, has_strings, part_vectors, placeholders, queries_of},
+        search_data::{Queries, are_floats, has_strings, part_vectors, placeholders, queries_of},
         templates,
     },
     grpc::{Encoded, Rpc},
@@ -152,7 +153,6 @@ pub(crate) async fn search(call: Call, request: Search) -> Result<RowsReply, Ref
         ));
     }
     let (level, is_default) = consistency(request.consistency_level.as_deref())?;
-    let schema = schema(&call, &request.db_name, &request.collection_name).await?;
     let mut params = parameters("searchParams", &request.search_params)?;
     params.extend(parameters("params", &request.params)?);
     add_target(&mut params, &request.anns_field, request.limit);
@@ -176,6 +176,7 @@ pub(crate) async fn search(call: Call, request: Search) -> Result<RowsReply, Ref
     check_distinct(&params)?;
     let input = match request.ids.filter(|keys| keys.get() != "[]") {
         Some(keys) => {
+            let schema = schema(&call, &request.db_name, &request.collection_name).await?;
             let primary = primary(&schema)?.clone();
             let text = call.text.clone();
             let keys = call.compute(text.len(), move || {
@@ -189,22 +190,10 @@ pub(crate) async fn search(call: Call, request: Search) -> Result<RowsReply, Ref
             SearchInput::Ids(keys.await?)
         }
         None => {
-            let queries = queries_of(&schema, &request.anns_field);
-            let is_any_field = ["", "*"].contains(&request.anns_field.as_str());
-            let may_be_texts = is_any_field && !schema.functions.is_empty();
-            let text = call.text.clone();
-            let memory = Arc::clone(&call.memory);
-            let vectors = call.compute(text.len(), move || {
-                let data = request.data.ok_or_else(|| Refusal::missing("data"))?;
-                let data = data.text(&text)?;
-                let queries = match queries {
-                    // The proxy chooses the fields for texts.
-                    Err(_) if may_be_texts && has_strings(data) => Queries::Texts,
-                    queries => queries?,
-                };
-                placeholders(queries, data, &memory, &mut text.len())
-            });
-            SearchInput::PlaceholderGroup(vectors.await?)
+            let data = request.data.ok_or_else(|| Refusal::missing("data"))?;
+            let (database, collection) = (&request.db_name, &request.collection_name);
+            let queries = queries(&call, data, database, collection, &request.anns_field);
+            SearchInput::PlaceholderGroup(queries.await?)
         }
     };
     let is_by_key = matches!(input, SearchInput::Ids(_));
@@ -237,6 +226,37 @@ pub(crate) async fn search(call: Call, request: Search) -> Result<RowsReply, Ref
         ..Default::default()
     };
     answer(&call, &request).await
+}
+
+/// The `data` of a search in `field`, in gRPC form.
+async fn queries(
+    call: &Call,
+    data: Span,
+    database: &str,
+    collection: &str,
+    field: &str,
+) -> Result<Bytes, Refusal> {
+    let text = call.text.clone();
+    let has_floats = call.compute(text.len(), move || Ok(are_floats(data.text(&text)?)));
+    let (queries, may_be_texts) = if has_floats.await? {
+        (Ok(Queries::Vectors(VectorType::Float)), false)
+    } else {
+        let schema = schema(call, database, collection).await?;
+        let may_be_texts = ["", "*"].contains(&field) && !schema.functions.is_empty();
+        (queries_of(&schema, field), may_be_texts)
+    };
+    let text = call.text.clone();
+    let memory = Arc::clone(&call.memory);
+    let encode = move || {
+        let data = data.text(&text)?;
+        let queries = match queries {
+            // The proxy chooses the fields for texts.
+            Err(_) if may_be_texts && has_strings(data) => Queries::Texts,
+            queries => queries?,
+        };
+        placeholders(queries, data, &memory, &mut text.len())
+    };
+    call.compute(call.text.len(), encode).await
 }
 
 /// Several searches whose hits are ranked together.

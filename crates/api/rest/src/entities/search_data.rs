@@ -115,6 +115,29 @@ pub(super) fn has_strings(data: &str) -> bool {
     first.trim_start().starts_with('"')
 }
 
+/// Whether the queries are lists of numbers, some of them with a decimal point. Only a field of floats takes those,
+/// and the proxy rounds them to its type. So they are read without the schema.
+pub(super) fn are_floats(data: &str) -> bool {
+    let starts = data.bytes().filter(|byte| !byte.is_ascii_whitespace());
+    starts.take_while(|byte| *byte == b'[').take(3).count() == 2
+        && data.contains('.')
+        && !data.contains('"')
+}
+
+/// Calls `each` with the queries and their positions. The syntax of `data` has been checked with its request.
+fn each_query<'a>(
+    data: &'a str,
+    mut each: impl FnMut(usize, &'a str) -> Result<(), Refusal>,
+) -> Result<(), Refusal> {
+    if !are_floats(data) {
+        return json::each_item(data, each);
+    }
+    // A parser would take as long to find the end of a list of numbers as to read them.
+    let lists = data[1..data.len() - 1].trim_ascii().split_inclusive(']');
+    let lists = lists.map(|list| list.trim_ascii().trim_start_matches(',').trim_ascii());
+    lists.enumerate().try_for_each(|(i, list)| each(i, list))
+}
+
 /// The query vectors of each search in a hybrid search.
 pub(super) fn part_vectors(
     parts: &[(Queries, Span)],
@@ -154,7 +177,7 @@ pub(super) fn placeholders(
         None => PlaceholderType::VarChar,
     };
     let mut values = Vec::new();
-    json::each_item(data, |i, query| {
+    each_query(data, |i, query| {
         let value = match (vector_type, of_lists) {
             (_, Some((vector_type, bytes))) => {
                 let cover = |list: usize| memory.cover(*used + COPIES * list);
@@ -201,4 +224,47 @@ fn list_of_vectors(
         cover(all.len())
     })?;
     Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lists_of_floats_are_split_as_a_parser_splits_them() {
+        for (data, is_split) in [
+            ("[[0.5]]", true),
+            ("[ [1, -2e3] ,\n[],[ 0.25 ]\t]", true),
+            ("[[1, 2], [3, 4]]", false),
+            ("[[[0.5], [1.5]]]", false),
+            ("[0.5]", false),
+            (r#"[[0.5], "a]b"]"#, false),
+        ] {
+            assert_eq!(are_floats(data), is_split, "{data}");
+            let mut queries = Vec::new();
+            each_query(data, |_, query| {
+                queries.push(query);
+                Ok(())
+            })
+            .unwrap();
+            let parsed: Vec<&serde_json::value::RawValue> = serde_json::from_str(data).unwrap();
+            assert_eq!(queries, Vec::from_iter(parsed.iter().map(|it| it.get())));
+        }
+    }
+
+    #[test]
+    fn anything_else_among_lists_of_floats_is_refused() {
+        for data in [
+            "[[0.5], 1]",
+            "[[0.5], null, [1]]",
+            "[[0.5], [[1]]]",
+            "[[0.5], {}]",
+        ] {
+            let read = each_query(data, |_, query| {
+                let bytes = vector::encode(VectorType::Float, query);
+                bytes.map(drop).map_err(Refusal::invalid)
+            });
+            assert!(read.is_err(), "{data}");
+        }
+    }
 }

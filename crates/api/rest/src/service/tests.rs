@@ -444,6 +444,17 @@ async fn the_caller_is_passed_on() {
 }
 
 #[tokio::test]
+async fn a_search_asks_for_the_schema_only_if_its_numbers_may_be_integers() {
+    let fake = Fake::default().fail::<milvus::DescribeCollectionRequest>(tonic::Code::Unavailable);
+    let server = Server::new(fake);
+    for (data, is_answered) in [(json!([[1, 0.5]]), true), (json!([[1, 2]]), false)] {
+        let request = json!({"collectionName": "c", "data": data});
+        let answer = server.post("entities/search", request).await;
+        assert_eq!(answer["code"] == 0, is_answered, "{answer}");
+    }
+}
+
+#[tokio::test]
 async fn the_openapi_document_is_served() {
     let server = server(Fake::default());
     let get = Request::get("/v2/vectordb/openapi.json").body("".into());
