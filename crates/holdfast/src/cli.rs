@@ -174,7 +174,6 @@ pub(crate) enum Command {
         command: CtlCommand,
     },
     /// Encrypt databases, and show or rotate their keys.
-    #[command(alias = "keys")]
     Encryption {
         #[command(flatten)]
         server: RemoteFlags,
@@ -337,7 +336,7 @@ pub(crate) struct StoreFlags {
     pub(crate) config: Option<PathBuf>,
     /// Test this backup location instead of the store: s3://bucket/prefix, or its name in the
     /// settings.
-    #[arg(long = "location", alias = "place", value_name = "URL|NAME")]
+    #[arg(long = "location", value_name = "URL|NAME")]
     pub(crate) place: Option<String>,
     /// Print JSON.
     #[arg(long)]

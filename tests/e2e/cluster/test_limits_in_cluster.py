@@ -17,7 +17,7 @@ def test_a_full_disk_of_a_log_node_is_a_warning_and_a_metric(small_disk, tmp_pat
     node.env = {
         "HOLDFAST_LOG_NODE__JOURNAL__FILE_BYTES": "16MiB",
         "HOLDFAST_LOG_NODE__JOURNAL__RESERVE_PERCENT": "0",
-        "HOLDFAST_LOG_NODE__ROOM_EVERY": "100ms",
+        "HOLDFAST_LOG_NODE__SPACE_CHECK_INTERVAL": "100ms",
     }
 
     def is_full():

@@ -52,7 +52,7 @@ def test_a_successor_finds_the_keys_of_a_backup_by_their_fingerprints(start_serv
     listed = {(it["root_key"], it["fingerprint"]): it["files"] for it in keys(server, "status")["root_keys"]}
     assert listed["file/default", fingerprint(new.default)] == ["file/default"]
     assert listed["file/default", fingerprint(old.default)] == ["file/from the safe.bin"]
-    assert fingerprint(old.default) in operator.run("keys", "status")
+    assert fingerprint(old.default) in operator.run("encryption", "status")
 
     bootstrap = ("bootstrap", "--from", str(operator.folder / "last"), "--data-dir", str(tmp_path / "twin"))
     done = run_holdfast(*bootstrap, env=new.env, timeout=120)

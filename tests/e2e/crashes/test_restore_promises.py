@@ -193,7 +193,7 @@ def test_a_plain_backup_is_restored_after_its_database_was_encrypted(new_site):
     label = site.put([1], "notes", namespace="acme")
     backup = site.back_up("first")
     site.on("notes", "collections/truncate")
-    site.run("keys", "encrypt", "default", "--key", "file/shop")
+    site.run("encryption", "encrypt", "default", "--key", "file/shop")
     site.run("store", "erase", "notes")
     site.run("restore", "namespace", "notes", "acme", "--from", backup)
     site.run("restore", "collection", "notes", "--from", backup, "--as", "copy")

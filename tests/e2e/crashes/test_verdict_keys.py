@@ -22,9 +22,9 @@ def test_the_old_root_key_is_destroyed_after_a_rewrap_and_a_rotation(new_site):
     site.create_encrypted("shop", "file/old")
     site.on("shop.books", "collections/flush")
     site.protect()
-    site.run("keys", "rewrap", "shop", "--key", "file/new")
+    site.run("encryption", "rewrap", "shop", "--key", "file/new")
     site.back_up("second")
-    site.run("keys", "rotate", "shop")
+    site.run("encryption", "rotate", "shop")
     site.put([9], "shop.books")
     (site.keys / "old").unlink()
     site.lose()
@@ -34,7 +34,7 @@ def test_a_root_key_is_overwritten_after_a_rewrap(new_site):
     site = new_site(keys=("old", "new"))
     site.create_encrypted("shop", "file/old")
     site.protect()
-    site.run("keys", "rewrap", "shop", "--key", "file/new")
+    site.run("encryption", "rewrap", "shop", "--key", "file/new")
     wait_until_safe(site.run)
     (site.keys / "old").write_bytes(os.urandom(32))
     site.is_unsafe("the file has the wrong key")
@@ -97,7 +97,7 @@ def test_the_only_root_key_is_renamed(new_site, name):
     site.protect()
     (site.keys / "shop").rename(site.keys / name)
     site.lose()
-    site.run("keys", "rewrap", "shop")
+    site.run("encryption", "rewrap", "shop")
     site.server.restart()
     assert len(site.rows("shop.books")) == 5
 
@@ -138,7 +138,7 @@ def test_a_plain_database_is_encrypted_between_two_backups(new_site):
     site.on("books", "collections/flush")
     site.put([8])
     site.protect()
-    site.run("keys", "encrypt", "default", "--key", "file/shop")
+    site.run("encryption", "encrypt", "default", "--key", "file/shop")
     site.put([9])
     site.back_up("second")
     site.lose()
@@ -172,7 +172,7 @@ def test_a_database_is_rewrapped_and_the_old_key_is_put_aside_in_the_folder(new_
     site = new_site(keys=("old", "new"))
     site.create_encrypted("shop", "file/old")
     site.protect()
-    site.run("keys", "rewrap", "shop", "--key", "file/new")
+    site.run("encryption", "rewrap", "shop", "--key", "file/new")
     (site.keys / "old").rename(site.keys / "old.retired")
     (site.keys / "old").write_bytes(os.urandom(32))
     site.lose()
@@ -182,10 +182,10 @@ def test_the_default_key_of_the_settings_is_destroyed_after_a_rewrap(new_site):
     site = new_site(keys=("old", "new"))
     site.config.write_text(site.config.read_text() + 'default_key = "file/old"\n')
     site.server.restart()
-    site.run("keys", "encrypt", "default", "--key", "file/old")
+    site.run("encryption", "encrypt", "default", "--key", "file/old")
     site.create()
     site.protect()
-    site.run("keys", "rewrap", "default", "--key", "file/new")
+    site.run("encryption", "rewrap", "default", "--key", "file/new")
     site.run("backup", "delete", site.folder / "first")
     (site.keys / "old").unlink()
     site.protect("second")
@@ -209,8 +209,8 @@ def test_a_key_that_is_safe_to_destroy_is_needed_by_no_copy(new_site):
     before = site.rows("gone.books")
     site.on("gone.books", "collections/drop")
     call(site, "databases/drop", dbName="gone")
-    site.run("keys", "rewrap", "shop", "--key", "file/new")
-    if "file/old" not in site.run("keys", "status"):
+    site.run("encryption", "rewrap", "shop", "--key", "file/new")
+    if "file/old" not in site.run("encryption", "status"):
         (site.keys / "old").unlink()
         site.server.restart()
     site.run("restore", "dropped", "--database", "gone")
@@ -221,13 +221,13 @@ def test_a_key_is_needed_by_a_backup_in_a_location_that_was_used_long_ago(new_si
     site = new_site(keys=("old", "new"))
     site.create_encrypted("shop", "file/old")
     site.back_up("archived")
-    site.run("keys", "rewrap", "shop", "--key", "file/new")
+    site.run("encryption", "rewrap", "shop", "--key", "file/new")
     for day in range(17):
         site.run("backup", "create", site.root / f"day-{day}" / "nightly")
-    status = site.run("keys", "status")
+    status = site.run("encryption", "status")
     assert re.search(r"^file/old .* no +backup archived in ", status, re.MULTILINE), status
     shutil.rmtree(site.folder)
-    status = site.run("keys", "status")
+    status = site.run("encryption", "status")
     assert "file/old" not in status
     assert re.search(r"^any other .* yes ", status, re.MULTILINE), status
 

@@ -42,7 +42,7 @@ def test_a_standby_without_the_key_takes_over_and_a_salvage_stays_encrypted(tmp_
         west.kill9()
 
         # The standby never hears of this key.
-        east.operate("keys", "rotate", "vault")
+        east.operate("encryption", "rotate", "vault")
         import_rows(east, range(40, 50))
         with tenant(east) as client:
             client.insert("secrets", markers.rows([50]))

@@ -26,8 +26,8 @@ def test_the_check_names_a_site_that_cannot_unwrap(service, tmp_path, request):
         [problem] = wait_until("the standby has answered", problems, 120)
         assert problem.startswith("west can't unwrap the keyring of database shop")
         with pytest.raises(RuntimeError, match="primary"):
-            west.operate("keys", "rotate", "shop")
-        east.operate("keys", "rewrap", "shop", "--key", "file/shop,file/west")
+            west.operate("encryption", "rotate", "shop")
+        east.operate("encryption", "rewrap", "shop", "--key", "file/shop,file/west")
         with shop(west) as client:
             wait_for_rows(client, "books", ROWS)
         assert problems() == []

@@ -107,7 +107,7 @@ def test_a_site_without_the_root_key_is_named_by_each_command(service, tmp_path,
         with pytest.raises(RuntimeError, match="can't unwrap the keyring of database shop"):
             west.region("switchover")
         east.operate("backup", "create", str(tmp_path / "backups" / "early"))
-        assert f"backup early in {tmp_path}/backups" in west.operate("keys", "status")
+        assert f"backup early in {tmp_path}/backups" in west.operate("encryption", "status")
         west.kill9()
         with pytest.raises(RuntimeError, match="not usable everywhere .site west"):
             keys(east, "rewrap", "shop", "--key", "file/west")

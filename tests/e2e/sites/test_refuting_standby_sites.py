@@ -120,7 +120,7 @@ def test_a_standby_site_loses_the_root_key_to_which_a_database_was_rewrapped(pai
     call(east, "databases/create", dbName="shop", properties=ENCRYPTED)
     call(east, "collections/create", dbName="shop", collectionName="books", dimension=2)
     write(east, range(3), "old", dbName="shop")
-    east.operate("keys", "rewrap", "shop", "--key", "file/new")
+    east.operate("encryption", "rewrap", "shop", "--key", "file/new")
     wait_until_whole(east)
     had = contents(east)
     (tmp_path / "west-keys" / "new").unlink()

@@ -163,7 +163,7 @@ def test_under_a_lifecycle_rule_each_backup_is_copied_in_full_and_a_store_is_ref
     assert second["bytes_copied"] == first["bytes_copied"] > 0
     assert '"monthly" deletes objects 30 days after' in second["notes"][0]
     store = {"HOLDFAST_STORE__KIND": "s3", "HOLDFAST_STORE__S3__PREFIX": "ruled/live"}
-    for words, settings, code in [((), store, 1), (("--place", f"s3://{BUCKET}/ruled"), {}, 0)]:
+    for words, settings, code in [((), store, 1), (("--location", f"s3://{BUCKET}/ruled"), {}, 0)]:
         checked = run_holdfast("store", "check", *words, env=env | settings, timeout=120)
         assert (checked.returncode, "monthly" in checked.stdout) == (code, True), checked.stdout + checked.stderr
 

@@ -102,7 +102,7 @@ def test_no_way_of_writing_or_recovering_leaves_a_row_readable(start_server, tmp
         check(client, "books", every)
         assert "is whole" in operator.run("backup", "verify", "b", "--from", str(operator.folder), "--restore")
     wait_for_second([server], second)
-    usage = json.loads(operator.run("keys", "status", "--json"))["databases"][0]["usage"]
+    usage = json.loads(operator.run("encryption", "status", "--json"))["databases"][0]["usage"]
     assert {it["place"] for it in usage} >= {"collections", "second bucket"}
     assert {it["data_key"] for it in usage} == {"1"}
     server.kill9()
@@ -217,7 +217,7 @@ def test_a_job_encrypts_a_database_while_it_serves(start_server, tmp_path):
 
         for command in (["encrypt", "a", "--key", "file/a"], ["rotate", "a"]):
             with ThreadPoolExecutor() as pool:
-                job, has_ended = pool.submit(operator.run, "keys", *command), False
+                job, has_ended = pool.submit(operator.run, "encryption", *command), False
                 while not has_ended:
                     has_ended = job.done()
                     client.insert("books", rows([len(written)]))
@@ -232,7 +232,7 @@ def test_a_job_encrypts_a_database_while_it_serves(start_server, tmp_path):
             [head] = [it for it in heads if not it.startswith(b"HFMN")]
             assert head not in seen
             seen.add(head)
-        assert f"backups in {tmp_path / 'before'}" in operator.run("keys", "status")
+        assert f"backups in {tmp_path / 'before'}" in operator.run("encryption", "status")
 
         Operator(server, tmp_path / "before").restore("database a", "b")
         check(client, "books", ALL)

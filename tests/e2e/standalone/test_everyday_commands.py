@@ -38,7 +38,7 @@ def test_collections_databases_and_aliases(shell, write, name):
     assert "name the same database" in shell.refused("aliases", "create", "default.shelf", f"{name}.books")
     shell("aliases", "create", f"{name}.shelf", f"{name}.books")
     shell("aliases", "drop", f"{name}.shelf")
-    shell("collections", "drop", f"{name}.books")
+    shell("drop", f"{name}.books")
     shell("databases", "drop", name)
     assert name not in [it["name"] for it in shell("databases")]
 
@@ -157,8 +157,7 @@ def test_users_roles_and_api_keys(start_server, write, name, tmp_path):
     assert [it["name"] for it in root("users")] == ["root"]
 
 
-def test_released_names_are_synonyms(shell):
-    assert shell("keys", "status").keys() == shell("encryption", "status").keys()
+def test_commands_have_synonyms(shell):
     assert shell("ctl", "status").keys() == shell("status").keys()
     assert "standalone" in run_holdfast("serve", "--help").stdout
 

@@ -42,16 +42,6 @@ def test_what_a_file_in_configs_comments_out_are_the_defaults(file, tmp_path):
     assert settings(tmp_path / file.name) == settings(file)
 
 
-def test_settings_keep_their_released_names(tmp_path):
-    file = tmp_path / "old.toml"
-    file.write_text('coordinator.gc_period = "7m"\nstore.backup_places.offsite.bucket = "far"\n')
-    done = run_holdfast("config", "show", "--config", str(file), env={"HOLDFAST_QUERY_NODE__MAINTENANCE_PERIOD": "3s"})
-    shown = tomllib.loads(done.stdout)
-    assert shown["coordinator"]["gc_interval"] == "7m"
-    assert shown["query_node"]["maintenance_interval"] == "3s"
-    assert shown["store"]["backup_locations"]["offsite"]["bucket"] == "far"
-
-
 @pytest.mark.timeout(300)
 def test_the_tutorial_prints_what_it_shows(tmp_path, request):
     """Its blocks run as written, in a network of their own where the default ports are free."""

@@ -55,7 +55,6 @@ def test_counters_exist_before_their_first_event(start_server):
         'holdfast_runtime_memory_refusals_total{kind="growing"}',
         'holdfast_stream_writes_refused_total{code="quota_exceeded"}',
         'holdfast_wal_rejected_records_total{channel="0",reason="full"}',
-        'holdfast_wal_reject_records{channel="0",reason="full"}',  # its deprecated name
         'holdfast_coordinator_job_failures_total{job="merge"}',
         "holdfast_stream_flush_failures_total",
     ):

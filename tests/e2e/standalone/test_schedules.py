@@ -37,7 +37,18 @@ def test_a_schedule_goes_on_after_kill_9_and_deletes_only_its_own_backups(start_
     operator.create("often-by-hand")
     (operator.folder / "often-20200101T000000Z").mkdir()
     (operator.folder / "often-20200101T000000Z" / "begun").write_text("an attempt that failed")
-    add = ("add", "often", "--every", "2s", "--keep", "last=2", "--trial-every", "1d", "--to", str(operator.folder))
+    add = (
+        "add",
+        "often",
+        "--every",
+        "2s",
+        "--keep",
+        "last=2",
+        "--test-restore-every",
+        "1d",
+        "--to",
+        str(operator.folder),
+    )
     assert schedule(operator, *add)["often"]["keep"] == "last=2"
     assert list(schedule(operator, *add)) == ["often"]
     wait_until("a trial has succeeded", lambda: schedule(operator, "list")["often"]["newest_trial"], 60, 0.3)

@@ -156,7 +156,7 @@ def test_a_named_second_bucket_counts_until_it_is_emptied(start_server, tmp_path
     named = {f"HOLDFAST_STORE__BACKUP_LOCATIONS__FAR__{name}": value for name, value in settings.items()}
     operator = Operator(start_server(env=named | {"HOLDFAST_SECOND_BUCKET__LOCATION": "far"}), None)
     wait_until("it is safe", lambda: verdict(operator.run)["state"] == "safe", 60, 0.2)
-    assert json.loads(operator.run("keys", "status", "--json"))["other_root_keys_are_unused"]
+    assert json.loads(operator.run("encryption", "status", "--json"))["other_root_keys_are_unused"]
     command = verdict(operator.run)["recovery"]["command"].replace("NEW_DIR", str(tmp_path / "new"))
     # The variables below name the location, so the file may be empty.
     (tmp_path / "settings.toml").touch()

@@ -40,7 +40,7 @@ def service(request, tmp_path):
 
 
 def keys(server: Server, *words: str) -> dict:
-    return json.loads(Operator(server, None).run("keys", *words, "--json"))
+    return json.loads(Operator(server, None).run("encryption", *words, "--json"))
 
 
 def status(server: Server, name: str = "shop") -> dict:

@@ -48,8 +48,7 @@ pub(crate) struct AddFlags {
     #[arg(long, value_name = "RULES")]
     keep: Option<Retention>,
     /// Interval between test restores of the newest backup, such as 7d.
-    #[arg(long, alias = "trial-every")]
-    #[arg(value_name = "DURATION", value_parser = parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     test_restore_every: Option<Duration>,
     /// A cheaper storage class for the objects that only old backups need, such as STANDARD_IA,
     /// NEARLINE or Cool.

@@ -19,8 +19,7 @@ use crate::{
     answer::Answer,
     confirm::ConfirmFlags,
     connection::{RemoteFlags, split_collection},
-    names,
-    rows::{self, DropFlags},
+    names, rows,
 };
 
 /// Number of collections that a listing asks about at the same time.
@@ -43,9 +42,6 @@ pub enum CollectionsCommand {
         #[arg(value_name = "[DATABASE.]COLLECTION")]
         collection: String,
     },
-    /// Drop a collection. This is a synonym of `holdfast drop`.
-    #[command(hide = true, alias = "delete")]
-    Drop(DropFlags),
 }
 
 /// The subcommands of `holdfast databases`.
@@ -117,7 +113,6 @@ pub async fn collections(
                 .await?
                 .shown(remote.json))
         }
-        CollectionsCommand::Drop(flags) => rows::drop_collection(remote, &flags).await,
     }
 }
 

@@ -358,7 +358,7 @@ async fn metrics(
     gauge!("holdfast_build_info", "version" => endpoints.version).set(1.0);
     gauge!("holdfast_damaged_shards").set(endpoints.damaged().len() as f64);
     process_metrics::update();
-    let mut text = process_metrics::with_deprecated_names(endpoints.metrics.render());
+    let mut text = endpoints.metrics.render();
     if let Visitor::User(user) = &visitor {
         text = process_metrics::only_databases(&text, |name| user.sees_database(name));
     }

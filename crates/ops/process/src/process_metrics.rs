@@ -4,15 +4,11 @@
 //! If a counter first appeared with its first event, Prometheus would see it start at 1, and
 //! `increase` would miss that event.
 
-mod renamed;
-
 use std::collections::BTreeMap;
 
 use holdfast_settings::{Config, ConfiguredRole, Kind};
 use holdfast_types::Code;
 use metrics::{KeyName, SharedString, counter, gauge};
-
-pub(crate) use self::renamed::with_deprecated_names;
 
 /// The page that describes each metric. A test checks that it matches the code.
 const PAGE: &str = include_str!("../../../../docs/reference/metrics.md");

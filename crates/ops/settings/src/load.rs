@@ -1,7 +1,6 @@
 //! Loads settings. Each source overrides the one before: defaults, a file, the environment
 //! (`HOLDFAST_WAL__SEGMENT_BYTES=...`), flags.
 
-mod renamed;
 mod sources;
 
 use std::path::{Path, PathBuf};
@@ -15,7 +14,7 @@ use figment::{
 use holdfast_stores::{StoreConfig, StoreKind};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use self::sources::{Coerced, ENVIRONMENT, Environment, Toml};
+use self::sources::{Coerced, ENVIRONMENT, Environment, Toml, WITHOUT_EFFECT};
 use crate::{Config, Kind};
 
 /// Where settings come from, besides the defaults and the environment.
@@ -80,7 +79,7 @@ impl Sources {
         Ok((config, given))
     }
 
-    /// One warning for each setting in file and environment that was renamed or has no effect.
+    /// One warning for each setting in file and environment that has no effect.
     ///
     /// # Errors
     /// The file can't be read.
@@ -89,7 +88,13 @@ impl Sources {
         if let Some(file) = &self.file {
             given = given.merge(Toml::at(file));
         }
-        Ok(renamed::warnings(&given.extract()?))
+        let (table, key) = WITHOUT_EFFECT;
+        let is_given = given
+            .extract::<Value>()?
+            .find(format!("{table}.{key}"))
+            .is_some();
+        let warning = format!("the setting {table}.{key} has no effect; remove it");
+        Ok(Vec::from_iter(is_given.then_some(warning)))
     }
 
     fn merge(&self, kind: Option<Kind>) -> anyhow::Result<Config> {
@@ -161,8 +166,21 @@ impl Provider for Flags<'_> {
     fn data(&self) -> Result<Map<Profile, Dict>, figment::Error> {
         let mut given = Dict::new();
         for (key, value) in &self.0.flags {
-            renamed::insert(&mut given, key, value.clone()?);
+            insert(&mut given, key, value.clone()?);
         }
         Ok(Profile::Default.collect(given))
+    }
+}
+
+/// Puts a value at its path, which has dots.
+fn insert(settings: &mut Dict, path: &str, value: Value) {
+    let Some((table, rest)) = path.split_once('.') else {
+        settings.insert(path.to_owned(), value);
+        return;
+    };
+    let inner = settings.entry(table.to_owned()).or_insert_with(Dict::new);
+    // A value in the place of a table stays, and is refused later.
+    if let Value::Dict(_, inner) = inner {
+        insert(inner, rest, value);
     }
 }

@@ -90,7 +90,7 @@ impl ClusterEnv {
                 ("HOLDFAST_STORE__S3__ENDPOINT", address.clone()),
             ],
             ObjectStorage::Folder(path) => {
-                vec![("HOLDFAST_OBJECTS__DIR", path.display().to_string())]
+                vec![("HOLDFAST_LOG_OBJECTS__DIR", path.display().to_string())]
             }
         };
         let objects = objects.into_iter();

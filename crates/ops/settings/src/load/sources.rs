@@ -2,6 +2,7 @@
 //! with a unit becomes a number, words separated by commas become a list, and the value of a text
 //! key stays text. The key's default tells its type.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use bytesize::ByteSize;
@@ -12,8 +13,6 @@ use figment::{
     value::{Dict, Map, Value},
 };
 use serde::de::DeserializeOwned;
-
-use super::renamed;
 
 /// Prefix of environment variables.
 pub(super) const ENVIRONMENT: &str = "HOLDFAST_";
@@ -42,6 +41,17 @@ impl Format for Toml {
     }
 }
 
+/// The table and the key of a setting that is accepted and ignored. Processes of 0.7.0 need it, and share
+/// their file with newer ones during an upgrade.
+pub(super) const WITHOUT_EFFECT: (&str, &str) = ("auth", "require_history_privilege");
+
+fn remove_without_effect(given: &mut Dict) {
+    let (table, key) = WITHOUT_EFFECT;
+    if let Some(Value::Dict(_, table)) = given.get_mut(table) {
+        table.remove(key);
+    }
+}
+
 /// A source whose values are converted to the types of their keys.
 pub(super) struct Coerced<'d, P> {
     pub(super) source: P,
@@ -56,7 +66,7 @@ impl<P: Provider> Provider for Coerced<'_, P> {
     fn data(&self) -> Result<Map<Profile, Dict>, Error> {
         let mut data = self.source.data()?;
         for given in data.values_mut() {
-            *given = renamed::with_current_names(std::mem::take(given))?;
+            remove_without_effect(given);
             coerce(given, self.defaults);
         }
         Ok(data)
@@ -140,10 +150,12 @@ impl Provider for Environment<'_> {
     fn data(&self) -> Result<Map<Profile, Dict>, Error> {
         let mut given = Dict::new();
         let variables = self.variables.iter();
-        let variables = variables.map(|(key, text)| (key.into_string(), text));
-        for (key, text) in renamed::current_names(variables)? {
+        // In this order, the variable of a table comes before those of its keys.
+        let variables = BTreeMap::from_iter(variables.map(|(key, text)| (key.into_string(), text)));
+        for (key, text) in variables {
             insert_variable(&mut given, self.defaults, &key, &text);
         }
+        remove_without_effect(&mut given);
         Ok(Profile::Default.collect(given))
     }
 }

@@ -283,7 +283,10 @@ async fn a_moment_before_the_encryption_is_restored_encrypted(cx: Context) -> Do
         &moment.text(),
     ];
     cx.admin(0, &args).await?.success()?;
-    let status = cx.admin(0, &["keys", "status", "--json"]).await?.json()?;
+    let status = cx
+        .admin(0, &["encryption", "status", "--json"])
+        .await?
+        .json()?;
     let mut databases = elements(&status["databases"]).iter();
     ensure!(
         databases.any(|it| it["name"] == "copy" && it["state"] != "plain"),
@@ -309,7 +312,10 @@ async fn plain_files_of_an_encrypted_database_enter_no_plain_one(cx: Context) ->
     cx.drop_copy("default", "old").await?;
     cx.run("encrypt_database").await?;
     cx.sleep(1000..1100).await;
-    let status = cx.admin(0, &["keys", "status", "--json"]).await?.json()?;
+    let status = cx
+        .admin(0, &["encryption", "status", "--json"])
+        .await?
+        .json()?;
     let mut usage = elements(&status["databases"])
         .iter()
         .flat_map(|it| elements(&it["usage"]));

@@ -209,7 +209,7 @@ async fn recover_after(cx: &Context, mishap: Option<Mishap>) -> Done {
     let objects = Objects::Folder(location.clone().into());
     let doomed_key = cx.key_folder(cx.site(0).name).join("named/doomed");
     let rewrap = async |key| {
-        cx.admin(0, &["keys", "rewrap", "default", "--key", key])
+        cx.admin(0, &["encryption", "rewrap", "default", "--key", key])
             .await?
             .success()
     };
