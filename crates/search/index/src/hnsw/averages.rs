@@ -2,7 +2,7 @@
 //!
 //! Each expanded node that links to a node gives an estimate of it, with an error of its own. Their
 //! average tells near nodes from far ones better than any single one does, so that a walk reaches the
-//! same recall with up to half as many expansions.
+//! same recall with as few as half the expansions.
 //!
 //! The table must stay in the processor's caches. So it has one word for many nodes, of which the latest
 //! replaces the others, and the latest estimate of a node counts as much as all earlier ones together.
@@ -18,6 +18,7 @@ const WORDS: usize = 8_192;
 /// same tag only if they are 16 million apart.
 const TAG: u32 = (1 << 11) - 1;
 
+/// The table of one walk's averages, with [`WORDS`] words.
 pub(super) struct Averages(Reused<Vec<u32>>);
 
 #[inline(always)]

@@ -27,7 +27,8 @@ pub struct HnswPlan {
     pub(super) first: Attempt,
 }
 
-/// One walk or scan of a search.
+/// One attempt to find a query's hits, by a walk or a scan. If a walk's beam turns out too narrow, another
+/// attempt follows with a wider one.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Attempt {
     /// Number of slots that the beam has beyond those of the first attempt.

@@ -68,14 +68,14 @@ pub(super) struct RankedWalk<'a, D> {
     distance: &'a D,
     /// The nodes that have been chosen for expansion, as a set.
     visited: Visited,
-    /// The same nodes, in the order of their expansion.
+    /// The nodes that have been chosen for expansion, in the order in which they are expanded.
     chosen: Reused<Vec<u32>>,
-    /// Number of those that have been expanded.
+    /// Number of chosen nodes that have been expanded.
     expanded: usize,
-    /// Number of those whose memory has been requested.
+    /// Number of chosen nodes whose memory has been requested.
     fetched: usize,
     averages: Averages,
-    /// The blocks so far.
+    /// The slots of each block that the walk has read.
     estimated: Reused<Vec<Slots>>,
     /// The smallest key of each block in the upper half, and the block's number in the lower one.
     nearest: Reused<BinaryHeap<Reverse<i64>>>,
