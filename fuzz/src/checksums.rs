@@ -121,6 +121,18 @@ pub fn arrow(bytes: &mut Vec<u8>) {
     fix(bytes).unwrap_or_default();
 }
 
+/// A file of updates: the Arrow file of its first batch, and the frame around it.
+pub fn updates(bytes: &mut Vec<u8>) {
+    let fix = |bytes: &mut Vec<u8>| {
+        let batch = 128..long(bytes, 64)?.checked_add(128)?;
+        let mut repaired = bytes.get(batch.clone())?.to_vec();
+        arrow(&mut repaired);
+        put(bytes, batch.start, &repaired)
+    };
+    fix(bytes);
+    frame(bytes);
+}
+
 /// The envelope of manifests, pointers and delete logs, around `payload`.
 pub fn envelope(magic: [u8; 4], payload: &[u8]) -> Vec<u8> {
     let mut out = magic.to_vec();

@@ -34,6 +34,7 @@ static RECORD: LazyLock<Vec<u8>> = LazyLock::new(|| {
         partition: PartitionId(7),
         rows,
         deletes: Some(deletes),
+        updates: None,
     };
     let parts = [
         part(0, Some(rows), PkList::Int(vec![1, -1])),

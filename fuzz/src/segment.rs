@@ -8,8 +8,8 @@ use holdfast_index::{
 };
 use holdfast_segment::{
     Compression, GrowingSegment, IndexBuild, IndexFile, KeySet, QuerySpec, RangedFiles,
-    SealedSegment, SearchParams, SearchSpec, SegmentCentroids, SegmentFile, SegmentStats,
-    build_index,
+    SealedSegment, SearchParams, SearchSpec, SegmentCentroids, SegmentFile, SegmentStats, Updates,
+    build_index, updates::update_batch,
 };
 use holdfast_types::{
     CollectionSchema, DataType, FieldId, FileRole, FunctionId, FunctionKind, FunctionSchema,
@@ -42,6 +42,17 @@ fn valid(schema: Arc<CollectionSchema>, compression: Compression) -> Valid {
     growing
         .append(&rows.slice(5, 2), Timestamp(30), Lsn(2))
         .expect("the rows are of the schema");
+    let count = schema.field("count").expect("the schema has it");
+    let keys =
+        PkList::from_array(&**rows.slice(4, 9).column(0)).expect("the first column has the keys");
+    let values = Arc::clone(
+        rows.slice(20, 9)
+            .column_by_name("count")
+            .expect("the rows have it"),
+    );
+    let batch =
+        update_batch(&schema, &keys, vec![(count, values)]).expect("the values are of the field");
+    growing.update(&Updates::logged(&batch, Timestamp(35)).expect("it is a batch of updates"));
     let files = growing
         .seal(compression, &Cancel::new())
         .expect("the rows can be written")
@@ -136,7 +147,11 @@ fn open_by_ranges(valid: &Valid, files: &[SegmentFile]) -> Option<SealedSegment>
         match file.role {
             FileRole::Columns => columns = Some(ranged::file(&file.bytes)),
             FileRole::Vector(field) => vectors.push((field, ranged::file(&file.bytes))),
-            FileRole::Keys | FileRole::Deletes | FileRole::Namespaces | FileRole::Centroids => {
+            FileRole::Keys
+            | FileRole::Deletes
+            | FileRole::Updates
+            | FileRole::Namespaces
+            | FileRole::Centroids => {
                 whole.push(file.clone());
             }
         }
@@ -212,7 +227,7 @@ fn read_everything(segment: &SealedSegment) {
         }
     }
     let last = u32::try_from(segment.len() - 1).expect("segments have fewer rows than 2^32");
-    drop(segment.fetch(&[RowIdx(0), RowIdx(last)], &fields));
+    drop(segment.fetch(&[RowIdx(0), RowIdx(last)], &fields, Timestamp::MAX));
     segment.delete(&PkList::Int(vec![0, 6, i64::MAX]), Timestamp(40));
     segment.delete(&PkList::Str(vec!["key-0006".into()]), Timestamp(40));
 }
@@ -233,6 +248,7 @@ fn open_edited(valid: &Valid, part: usize, input: &[u8]) {
     if let Some(file) = files.get_mut(part) {
         let repair = match file.role {
             FileRole::Columns | FileRole::Vector(_) => checksums::arrow,
+            FileRole::Updates => checksums::updates,
             FileRole::Keys | FileRole::Deletes | FileRole::Namespaces | FileRole::Centroids => {
                 checksums::frame
             }
@@ -276,9 +292,12 @@ pub fn compressed(input: &[u8]) {
     }
 }
 
-/// The file of deletes.
+/// The file of deletes, or that of updates.
 pub fn deletes(input: &[u8]) {
-    open_with(input, with_role(FileRole::Deletes));
+    open_with(input, |valid, which| {
+        let role = [FileRole::Deletes, FileRole::Updates][usize::from(which & 1)];
+        with_role(role)(valid, which)
+    });
 }
 
 /// A frame without its checksums, whose payload consists of these two parts.

@@ -90,6 +90,7 @@ static MANIFEST: LazyLock<Vec<u8>> = LazyLock::new(|| {
             retired_at: None,
             sector: Sector::ROOT,
             first_delete: None,
+            updates: None,
         }],
         parked: Vec::new(),
         delete_logs: vec![DeleteLogEntry {
@@ -99,6 +100,7 @@ static MANIFEST: LazyLock<Vec<u8>> = LazyLock::new(|| {
             min_ts: Timestamp(210),
             max_ts: Timestamp(400),
             count: 2,
+            updates: 0,
         }],
         truncated: Some(Timestamp(50)),
         complete_from: Timestamp(60),

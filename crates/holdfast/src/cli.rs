@@ -85,6 +85,14 @@ pub(crate) enum Command {
         #[command(flatten)]
         server: RemoteFlags,
     },
+    /// Change some fields of the rows that have given keys or match a filter, and print the command that
+    /// undoes it.
+    Update {
+        #[command(flatten)]
+        update: holdfast_commands::update::UpdateFlags,
+        #[command(flatten)]
+        server: RemoteFlags,
+    },
     /// Delete the rows that match a filter, and print the command that undoes it.
     Delete {
         #[command(flatten)]

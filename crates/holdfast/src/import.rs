@@ -48,9 +48,17 @@ pub(crate) struct ImportFlags {
     /// other rows. The passages of other folders stay. Asks before it deletes most rows.
     #[arg(long, conflicts_with = "replace")]
     sync: bool,
-    /// Let a sync clear the fields and dynamic keys that the files lack. Without this, they keep their values.
-    #[arg(long, requires = "sync")]
+    /// In the stored rows that the files have too, clear the fields and dynamic keys that the files lack.
+    /// Without this, they keep their values.
+    #[arg(long)]
     clear_missing: bool,
+    /// Only change stored rows: leave out those whose keys the collection does not have.
+    #[arg(long, conflicts_with = "sync")]
+    update_only: bool,
+    /// Give all passages of the documents a value, such as readers='["staff"]'. It is JSON, or else text.
+    /// Can be given several times.
+    #[arg(long, value_name = "FIELD=VALUE", value_parser = parse_setting)]
+    set: Vec<(String, String)>,
     /// If the collection exists, replace it by a new one with only these rows. The old one is kept
     /// under another name, for `restore undo`, until the next replacement. Aliases and snapshots stay with the name. The new one
     /// keeps the metric, indexes, functions and properties, unless other flags name new ones.
@@ -280,6 +288,15 @@ fn import(
         no_reserve: flags.no_reserve,
         must_be_new: flags.must_be_new,
         clear_missing: flags.clear_missing,
+        update_only: flags.update_only,
+        set: (flags.set.into_iter())
+            .map(|(name, value)| {
+                (
+                    name,
+                    serde_json::from_str(&value).unwrap_or_else(|_| json!(value)),
+                )
+            })
+            .collect(),
         key: flags.key,
         generate_key: flags.generate_key,
         text: flags.text,
@@ -445,7 +462,7 @@ fn summary(report: &Report) -> String {
         ),
         0 => format!("Imported {} into {target}.\n", rows(*written)),
         _ => format!(
-            "Imported {} into {target}. An earlier run had stored {skipped}.\n",
+            "Imported {} into {target}. It had {skipped} more with these values already.\n",
             rows(*written)
         ),
     }

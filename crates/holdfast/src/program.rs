@@ -107,6 +107,9 @@ fn run(host: &dyn Host, cli: cli::Cli, advice: &Advice) -> anyhow::Result<()> {
         cli::Command::Namespaces { server, list } => {
             output(advice, rows::namespaces(&server, &list))
         }
+        cli::Command::Update { server, update } => {
+            output(advice, holdfast_commands::update::run(&server, &update))
+        }
         cli::Command::Delete { server, delete } => output(advice, rows::delete(&server, &delete)),
         cli::Command::Drop { server, drop } => {
             output(advice, rows::drop_collection(&server, &drop))

@@ -507,6 +507,25 @@ def test_a_wrong_delete_is_undone_on_the_timeline(page, open_server):
     client.close()
 
 
+def test_rows_are_updated_by_a_filter_and_that_is_undone(page, open_server):
+    client = books(open_server, "updates", [{"id": i, "vector": [i, 0], "stock": 1} for i in range(150)])
+    page.goto(f"{open_server.http}/ui/#/collection?db=updates&name=books")
+    enter(page, "Filter", "id >= 30")
+    button(page, "Update rows").click()
+    dialog = page.get_by_role("dialog", name="Update 120 rows")
+    field(dialog, "Field").fill("stock")
+    field(dialog, "Change").select_option("Add the number")
+    field(dialog, "Value").fill("4")
+    confirm(page, "Update")
+    assert [row["stock"] for row in client.get("books", [29, 30])] == [1, 5]
+
+    link(page.get_by_role("main"), "Timeline").click()
+    button(page, "Undo this update: 120 rows updated").click()
+    confirm(page, "Bring back")
+    assert [row["stock"] for row in client.get("books", [29, 30])] == [1, 1]
+    client.close()
+
+
 def test_nothing_that_creates_takes_the_name_of_a_collection(page, open_server, tmp_path):
     client = books(open_server, "taken")
     client.create_collection("salaries", dimension=2)

@@ -136,6 +136,21 @@ def test_without_sync_a_document_replaces_only_its_own_passages(shell, tmp_path,
     assert "both get the path a.md" in shell.refused("import", *both, "--collection", f"{name}_new")
 
 
+def test_the_passages_of_an_edited_document_keep_the_fields_that_users_gave_them(shell, tmp_path, name):
+    folder = save(tmp_path / "notes", {"open.md": "# One\nfor all", "secret.md": "# One\nplans\n# Two\nsums"})
+    sync = ("import", folder, "--collection", name, "--sync", "--yes")
+    shell(*sync, "--set", 'readers=["all"]')
+    shell("update", name, "--filter", "path == 'notes/secret.md'", "--set", 'readers=["board"]')
+    save(folder, {"secret.md": "# Zero\nnew\n# One\nother plans\n# Two\nsums"})
+    shell(*sync)
+    assert passages(shell, name, "path", "readers") == [
+        ("notes/open.md", ["all"]),
+        *[("notes/secret.md", ["board"])] * 3,
+    ]
+    shell(*sync, "--set", 'readers=["staff"]')
+    assert passages(shell, name, "readers") == [(["staff"],)] * 4
+
+
 def test_tables_come_first_unless_the_collection_has_passages(shell, tmp_path, name):
     folder = save(tmp_path / name, {"a.md": "one", "b.md": "two", "table.csv": "id,text\n1,a row\n"})
     assert "--documents imports" in shell.text("import", folder, "--dry-run")

@@ -32,7 +32,7 @@ def contents(cluster: Cluster) -> dict:
 
 @pytest.mark.slow
 def test_a_cluster_is_finished_when_no_older_process_is_left_and_refuses_an_unknown_level(tmp_path):
-    cluster = Cluster(unpack("cluster-b5fab40b", tmp_path), ALL_ROLES)
+    cluster = Cluster(unpack("cluster-6161fe50", tmp_path), ALL_ROLES)
     share_folder(cluster)
     first, second, last = cluster.nodes
     try:
@@ -42,14 +42,14 @@ def test_a_cluster_is_finished_when_no_older_process_is_left_and_refuses_an_unkn
         # Its last start was that of the old release.
         wait_until("n3 is no member", lambda: not etcd.value("member/n3"))
         levels = {process["node"]: process["level"] for process in status(first)["processes"]}
-        assert levels == {"n1": 6, "n2": 6, "n3": 5}
+        assert levels == {"n1": 7, "n2": 7, "n3": 6}
         refused = finish(first)
         assert refused.returncode == 1 and "n3" in refused.stderr and "n2" not in refused.stderr, refused
-        assert status(first)["level"] == 5
+        assert status(first)["level"] == 6
 
         last.start(90)
         assert finish(second).returncode == 0
-        assert (len(etcd.value("wal/cluster")), status(second)["level"]) == (17, 6)
+        assert (len(etcd.value("wal/cluster")), status(second)["level"]) == (17, 7)
         assert not any("went back in time" in node.tail(1000) for node in cluster.nodes)
 
         etcd.put(f"/holdfast/default/{LEVEL}", sealed(LEVEL, b"\x63\0\0\0"))
@@ -69,7 +69,7 @@ def test_a_cluster_is_finished_when_no_older_process_is_left_and_refuses_an_unkn
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("release", ["383e80d7", "a1475474"])
+@pytest.mark.parametrize("release", ["383e80d7", "b5fab40b"])
 def test_an_older_cluster_is_migrated_once_all_its_nodes_have_this_release(tmp_path, release):
     cluster = Cluster(unpack(f"cluster-{release}", tmp_path), ALL_ROLES)
     share_folder(cluster)
@@ -79,13 +79,13 @@ def test_an_older_cluster_is_migrated_once_all_its_nodes_have_this_release(tmp_p
         before = etcd.value("wal/cluster"), etcd.value(LEVEL)
         with ThreadPoolExecutor(2) as pool:
             starts = [pool.submit(node.start, 120) for node in (first, second)]
-            why = "before 0.6.0 (n3)"
+            why = "before 0.7.0 (n3)"
             wait_until("it says why it waits", lambda: first.log.exists() and why in first.tail(1000), 90)
             assert (etcd.value("wal/cluster"), etcd.value(LEVEL)) == before
             last.start(90)
             for start in starts:
                 start.result()
-        assert (len(etcd.value("wal/cluster")), status(second)["level"]) == (17, 5)
+        assert (len(etcd.value("wal/cluster")), status(second)["level"]) == (17, 6)
         assert not any("went back in time" in node.tail(1000) for node in cluster.nodes)
     finally:
         cluster.stop()

@@ -23,7 +23,7 @@ from server import PROJECT, Server, StartFailed, find_binary, run_holdfast, wait
 from upgrade_load import CITY, TIMEOUT, Balancer, Load, operate, post
 
 #: The release whose format level is the one before the newest.
-RELEASE, LEVEL = "b5fab40b", 5
+RELEASE, LEVEL = "6161fe50", 6
 LAYOUTS = {"separate": SEPARATE_ROLES, "all": ALL_ROLES}
 
 

@@ -79,7 +79,7 @@ def test_every_call_that_changes_something_is_in_the_table():
 
 
 @pytest.mark.timeout(300)
-def test_every_change_is_forwarded_and_arrives_at_the_standby(regions):
+def test_every_change_is_forwarded_and_arrives_at_the_standby(regions, holdfast):
     primary, standby = regions.east.client(), regions.west.client()
     for change in changes():
         before = change.read(primary)

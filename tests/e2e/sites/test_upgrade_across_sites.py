@@ -10,19 +10,19 @@ pytestmark = [pytest.mark.process, pytest.mark.timeout(240)]
 
 
 def test_sites_finish_an_upgrade_together(tmp_path, request):
-    unpack("standalone-b5fab40b", tmp_path / "east")
+    unpack("standalone-6161fe50", tmp_path / "east")
     with run_regions(tmp_path, request.getfixturevalue("_servers")) as regions:
         east, west = regions.sites
         regions.add_standby()
-        assert status(west)["level"] == 5
+        assert status(west)["level"] == 6
         west.kill9()
         refused = finish(east)
         assert refused.returncode == 1 and "needs site west" in refused.stderr, refused
-        assert status(east)["level"] == 5
+        assert status(east)["level"] == 6
         west.start().wait_for("standby")
         assert finish(west).returncode == 0
-        assert [status(site)["level"] for site in regions.sites] == [6, 6]
-        # The store began at level 5, so both sites keep the longer deadline.
+        assert [status(site)["level"] for site in regions.sites] == [7, 7]
+        # The store began at level 6, so both sites keep the longer deadline.
         assert days_of_new_collection(east, "before") == 30
         west.region("switchover")
         west.wait_for("primary")

@@ -281,6 +281,7 @@ def test_a_backup_of_users_and_roles_is_restored(closed_server, start_server, ro
     [
         ("Insert", "insert", {"data": [{"id": 5, "vector": [5, 1, 1, 1]}]}, {"insertCount": 1, "insertIds": [5]}),
         ("Upsert", "upsert", {"data": [{"id": 1, "vector": [1, 1, 1, 1]}]}, {"upsertCount": 1, "upsertIds": [1]}),
+        ("Upsert", "update", {"id": 1, "set": {"vector": [1, 1, 1, 1]}}, None),
         ("Delete", "delete", {"id": 2}, {"deleteCount": 1}),
         ("Search", "search", {"data": [[2, 1, 1, 1]], "limit": 1}, [{"id": 2, "distance": 1.0}]),
         ("Search", "hybrid_search", {"search": [{"data": [[2, 1, 1, 1]], "limit": 1}], "limit": 1}, None),

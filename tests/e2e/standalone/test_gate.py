@@ -140,6 +140,7 @@ ANN = AnnSearchRequest([VECTOR], "vector", {}, limit=1)
 WAYS = {
     "Insert": (ROWS_IN, lambda it: it.client.insert("c", rows(1))),
     "Upsert": (ROWS_IN, lambda it: it.rest("entities/upsert", collectionName="c", data=rows(1))),
+    "Update": (ROWS_IN, lambda it: it.rest("entities/update", collectionName="c", filter="id > 0", set={"n": 1})),
     "Delete": ({WRITING, DELETES}, lambda it: it.client.delete("c", filter="id > 0")),
     "TruncateCollection": ({WRITING, DDL}, lambda it: it.client.truncate_collection("c")),
     "Import": ({WRITING, IMPORTS, DISK}, lambda it: it.start_import(1)),

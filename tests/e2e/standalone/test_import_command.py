@@ -259,7 +259,7 @@ def test_an_import_names_its_metric_and_what_stored_rows_lose(shell, client, wri
     assert "searched by COSINE" in notes(whole)
     assert notes(whole) == "Rows replace those with the same id."
     client.create_partition(name, "other")
-    said = notes('id,vector\n1,"[1,2]"\n')
+    said = notes('id,vector\n1,"[1,2]"\n', "--clear-missing")
     assert "lose what the files lack: year. Rows of other partitions move to _default." in said
 
 

@@ -3,15 +3,11 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
-from contextlib import closing
 from pathlib import Path
 
 import pytest
-from expect import PARAMETER, UNSUPPORTED, refused
+from expect import PARAMETER, refused
 from pymilvus import DataType, LexicalHighlighter, MilvusClient
-from released import unpack
-from server import Server
 from shell import Shell
 from shell import shell as shell
 
@@ -90,45 +86,3 @@ def test_signs_separate_words(shell: Shell, client: MilvusClient, tmp_path: Path
     assert [found(client, name, word) for word in ("dumps", "pool", "company")] == [[2]] * 3
     load(shell, tmp_path, f"{name}_french", FRENCH)
     assert found(client, f"{name}_french", "installations") == [0]
-
-
-def test_the_tokenizer_waits_for_the_end_of_the_upgrade(
-    shell: Shell, start_server: Callable[..., Server], tmp_path: Path, name: str
-) -> None:
-    load(shell, tmp_path, name, ENGLISH)
-    shell("backup", "create", tmp_path / "backups/newer", "--collection", name)
-    restore = ("restore", "collection", name, "--from", tmp_path / "backups/newer")
-    older = Shell(start_server(data_dir=unpack("standalone-b5fab40b", tmp_path / "data")))
-    remedy = "run `holdfast upgrade finish"
-    analyzer = json.dumps({"tokenizer": "multilingual"})
-    japanese = [text for text in LATER if "の" in text] * 3
-    with closing(MilvusClient(older.server.uri)) as client:
-        for collection, texts, word in [("english", ENGLISH, "fridays"), ("japanese", japanese, "環境変数")]:
-            assert f"{remedy} --server" in load(older, tmp_path, collection, texts)
-            assert found(client, collection, word)
-        load(older, tmp_path, "english", [*ENGLISH, *LATER])
-        assert found(client, "english", "環境変数") == []
-
-        grown = tmp_path / "grown.jsonl"
-        for more in ({}, {"title": ENGLISH[1]}):
-            grown.write_text(json.dumps({"id": 0, "text": "Short words.", **more}) + "\n")
-            output = older.text("import", grown, "--sync")
-        assert 'Column "title" is searched as in release 0.6.0' in output
-        assert "There are no vectors" not in output
-
-        file = tmp_path / "english.jsonl"
-        assert remedy in older.refused("import", file, "--collection", "own", "--text", "text", "--analyzer", analyzer)
-        assert remedy in older.refused(*restore)
-        field = {"max_length": 9, "nullable": True}
-        with refused(UNSUPPORTED, remedy):
-            client.add_collection_field(
-                "english", "more", DataType.VARCHAR, enable_analyzer=True, analyzer_params=analyzer, **field
-            )
-        client.add_collection_field("english", "more", DataType.VARCHAR, **field)
-        with refused(UNSUPPORTED, remedy):
-            client.alter_collection_field("english", "more", {"enable_analyzer": True, "analyzer_params": analyzer})
-
-        older("upgrade", "finish")
-        older(*restore)
-        assert remedy not in older.text("import", file, "--replace", "--fresh", "--text", "text")
-        assert found(client, "english", "環境変数") == [len(ENGLISH)]

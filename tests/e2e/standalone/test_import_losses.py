@@ -54,6 +54,25 @@ def test_a_sync_leaves_alone_what_its_file_lacks(shell, client, write, name, nul
         assert stored(client, name)[1] == second
 
 
+@pytest.mark.parametrize("nullable", [True, False])
+def test_an_import_changes_only_the_columns_of_its_file(shell, client, write, name, nullable):
+    first, second = create_shelf(client, name, nullable=nullable)
+    shell("import", write("id,title,tag\n1,new,7\n"))
+    assert stored(client, name, partition_names=["left"]) == [first | {"title": "new", "tag": 7}]
+    assert stored(client, name, partition_names=["right"]) == [second]
+
+    assert "stored rows have numbers there" in shell.refused("import", write("id,tag\n2,none\n"))
+    changes = write("id;tag;zip\n2;9,50;01234\n3;1,50;\n")
+    assert "--update-only" in shell.refused("import", changes)
+    assert "Would import 1 row" in shell.text("import", changes, "--update-only", "--dry-run")
+    assert stored(client, name)[1] == second
+    assert "lacks their keys: 1 row" in shell.text("import", changes, "--update-only")
+    assert stored(client, name)[1:] == [second | {"tag": 9.5, "zip": "01234"}]
+
+    shell("import", write(lines({"id": 2, "title": "bare", "vector": [1, 2]}), "jsonl"), "--clear-missing")
+    assert stored(client, name)[1] == {"id": 2, "title": "bare", "vector": [1, 2]}
+
+
 def test_a_sync_names_the_values_that_it_is_told_to_clear(shell, client, write, name):
     rows = create_shelf(client, name, nullable=True)
     command = ("import", write("id,title\n1,old\n2,old\n"), "--sync", "--clear-missing")

@@ -1,4 +1,4 @@
-"""The format level: released data are at level 5 until `holdfast upgrade finish`.
+"""The format level: released data are at level 6 until `holdfast upgrade finish`.
 
 That this release can then be rolled back is what `upgrade_drill.py` shows, which needs the old binary.
 """
@@ -8,14 +8,10 @@ import shutil
 from contextlib import closing
 
 import pytest
-import rounded
-from archive_files import decompressed
-from backups import Operator
-from expect import UNSUPPORTED, refused
+from files import objects_with
 from format_level import finish, status
 from pymilvus import DataType, MilvusClient
 from released import unpack
-from rest_client import Rest
 from server import run_holdfast, wait_until
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(240)]
@@ -48,23 +44,19 @@ def index_built_for_ivf(client: MilvusClient, name: str) -> str:
     return client.describe_index(name, "v")["served_by"].split()[0]
 
 
-@pytest.mark.parametrize("release", ["383e80d7", "b5fab40b"])
-def test_released_data_are_at_level_5_until_the_upgrade_is_finished(start_server, tmp_path, release):
+@pytest.mark.parametrize("release", ["383e80d7", "b5fab40b", "6161fe50"])
+def test_released_data_are_at_level_6_until_the_upgrade_is_finished(start_server, tmp_path, release):
     data = unpack(f"standalone-{release}", tmp_path / "data")
     server = start_server(data_dir=data)
 
-    def archive_version(key: int) -> int:
-        """Writes a row, and returns the format version of the archive's file that has it."""
-        marker = f"row number {key}"
+    def update(key: int) -> float:
+        """Writes and updates a row, and waits for the archive. Returns how many rows were logged as updates."""
         with closing(MilvusClient(server.uri)) as client:
-            client.insert("new", [{"id": key, "v": [1, 2], "text": marker}])
-
-        def files() -> list[bytes]:
-            found = [path.read_bytes() for path in data.glob("objects/archive/*/*/*") if path.name[-20:].isdigit()]
-            return [it for it in found if marker.encode() in decompressed(it)]
-
-        wait_until("it is archived", files)
-        return files()[0][4]
+            client.load_collection("new")
+            client.insert("new", [{"id": key, "v": [1, 2]}])
+            client.upsert("new", [{"id": key, "text": f"row number {key}"}], partial_update=True)
+        wait_until("it is archived", lambda: objects_with(data / "objects/archive", f"row number {key}".encode()))
+        return server.metric("holdfast_stream_rows_updated_total")
 
     def lose_metadata() -> dict:
         server.kill9()
@@ -72,23 +64,16 @@ def test_released_data_are_at_level_5_until_the_upgrade_is_finished(start_server
         return status(server.start())
 
     with closing(MilvusClient(server.uri)) as client:
-        create(client, "new")
+        create(client, "new", tokenizer="multilingual")
         check_version(client, "new", 2)
         assert index_built_for_ivf(client, "new") == "IVF_RABITQ"
-        tenants = client.create_schema(enable_namespace=True).add_field("id", DataType.INT64, is_primary=True)
-        tenants.add_field("v", DataType.FLOAT_VECTOR, dim=2)
-        client.create_collection("spaces", schema=tenants)
-        client.insert("spaces", [{"id": 1, "v": [1, 2]}], namespace="acme")
-        client.drop_partition("spaces", "acme")
-        with refused(UNSUPPORTED, "field text: .* run `holdfast upgrade finish` first"):
-            create(client, "scripts", tokenizer="multilingual")
-    assert archive_version(1) == 2
+    assert update(1) == 0
     before = lose_metadata()
-    assert before["level"] == 5 and any("multilingual" in feature for feature in before["waiting"])
+    assert before["level"] == 6 and any("update" in feature for feature in before["waiting"])
     for _ in range(2):
-        assert "format level 6" in finish(server).stdout
-    assert archive_version(2) == 3
-    assert lose_metadata() == {"level": 6, "newest_level": 6, "processes": [], "waiting": []}
+        assert "format level 7" in finish(server).stdout
+    assert update(2) == 1
+    assert lose_metadata() == {"level": 7, "newest_level": 7, "processes": [], "waiting": []}
 
     # The log comes back from the archive, which has files of both levels.
     server.kill9()
@@ -96,33 +81,8 @@ def test_released_data_are_at_level_5_until_the_upgrade_is_finished(start_server
     (data / "meta.redb").unlink()
     with closing(MilvusClient(server.start().uri)) as client:
         client.load_collection("new")
-        assert [row["id"] for row in client.query("new", "id > 0", consistency_level="Strong")] == [1, 2]
-        create(client, "scripts", tokenizer="multilingual")
-
-
-def test_vectors_in_16_bits_wait_for_level_6(start_server, tmp_path):
-    newer = start_server(name="newer")
-    with closing(MilvusClient(newer.uri)) as client:
-        rounded.create(client, "c")
-        client.insert("c", rounded.rows_of(range(3)))
-    Operator(newer, tmp_path / "backups").create("b")
-    server = start_server(data_dir=unpack("standalone-b5fab40b", tmp_path / "data"))
-    operator, remedy = Operator(server, tmp_path / "backups"), "`stored_as` = `float16`: run `holdfast upgrade finish"
-    assert any("stored_as" in feature for feature in status(server)["waiting"])
-    params = {"dim": 2, "stored_as": "float16"}
-    added = {"fieldName": "added", "dataType": "FloatVector", "nullable": True, "elementTypeParams": params}
-    with closing(MilvusClient(server.uri)) as client, closing(Rest(server.uri)) as rest:
-        with refused(UNSUPPORTED, f"field v: .*{remedy}"):
-            rounded.create(client, "new")
-        create(client, "new")
-        assert remedy in rest.refused("collections/fields/add", collectionName="new", schema=added)[1]
-        with pytest.raises(RuntimeError, match=remedy):
-            operator.restore("collection c", "b")
-        finish(server)
-        rest("collections/fields/add", collectionName="new", schema=added)
-        operator.restore("collection c", "b")
-        client.load_collection("c")
-        rounded.check_collection(client, "c", range(3))
+        rows = client.query("new", "id > 0", ["text"], consistency_level="Strong")
+        assert [row["text"] for row in rows] == ["row number 1", "row number 2"]
 
 
 def test_only_administrators_may_finish_and_the_audit_log_has_it(start_server, tmp_path):
@@ -135,7 +95,7 @@ def test_only_administrators_may_finish_and_the_audit_log_has_it(start_server, t
     token.write_text("guest:another-password")
     assert "does not have the role admin" in finish(server, "--token-file", str(token)).stderr
     token.write_text("root:a-long-password")
-    assert json.loads(finish(server, "--token-file", str(token), "--json").stdout)["level"] == 6
+    assert json.loads(finish(server, "--token-file", str(token), "--json").stdout)["level"] == 7
     server.stop()
     events = [json.loads(line) for line in audit.read_text().splitlines()]
     results = {event["user"]: event["result"] for event in events if event["call"] == "FinishUpgrade"}

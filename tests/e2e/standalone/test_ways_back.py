@@ -24,6 +24,7 @@ def bench(tmp_path_factory, _servers):
     ("case", "way"),
     [
         ("delete-namespaces", "undo"),
+        ("update-partitions", "undo"),
         ("replace_and_keep-partitions", "undo"),
         ("replace_and_keep-namespaces", "moment"),
         ("replace_and_drop-namespaces", "snapshot"),

@@ -72,6 +72,12 @@ def changes() -> list[Change]:
     def insert_and(keys, then):
         return lambda client: (client.insert("c", rows(keys)), then(client))
 
+    def update(client):
+        # pymilvus lacks this call. The fixture `holdfast` lets the package be found.
+        import holdfast
+
+        holdfast.update(client, "c", filter="id > 5", set={"text": "updated"})
+
     def run_import(client):
         wait_until("the import is done", start_import(client, "c", IMPORTED), timeout=60)
 
@@ -159,6 +165,7 @@ def changes() -> list[Change]:
         Change("LoadCollection", lambda c: c.load_collection("c", **WAIT), load_state, takes_time=True),
         Change("Insert", lambda c: c.insert("c", rows(range(8))), content),
         Change("Upsert", lambda c: c.upsert("c", [{"id": 1, "text": "new"}], partial_update=True), content),
+        Change("Update", update, content),
         Change("Delete", lambda c: c.delete("c", filter="id == 2"), content),
         Change("Flush", lambda c: c.flush("c", **WAIT), segments, takes_time=True),
         Change("FlushAll", insert_and(range(8, 16), lambda c: c.flush_all(**WAIT)), segments, takes_time=True),

@@ -105,7 +105,7 @@ CHANGE = (
         ManualCompaction OperatePrivilege OperatePrivilegeGroup OperatePrivilegeV2 OperateUserRole PinSnapshotData
         Prewarm ReleaseCollection ReleasePartitions RemoveFileResource RenameCollection RestoreRBAC TransferNode
         TransferReplica TruncateCollection UnpinSnapshotData UpdateCredential UpdateReplicateConfiguration
-        UpdateResourceGroups Upsert
+        UpdateResourceGroups Update Upsert
     """)
     | services(
         ApiKeys="Create Drop",
@@ -127,7 +127,7 @@ CHANGE = (
         collections/flush collections/load collections/prewarm collections/refresh_load collections/release
         collections/rename collections/struct_fields/add collections/truncate databases/alter
         databases/alter_properties databases/create databases/drop databases/drop_properties entities/delete
-        entities/insert entities/upsert file_resources/add file_resources/remove indexes/alter_properties
+        entities/insert entities/update entities/upsert file_resources/add file_resources/remove indexes/alter_properties
         indexes/create indexes/drop indexes/drop_properties jobs/import/create namespaces/create namespaces/drop
         partitions/create partitions/drop partitions/load partitions/release privilege_groups/add_privileges_to_group
         privilege_groups/create privilege_groups/drop privilege_groups/remove_privileges_from_group

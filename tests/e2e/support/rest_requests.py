@@ -47,6 +47,7 @@ FURTHER = {
     "entities/delete": {"filter": "id in [1]"},
     "entities/insert": {"data": [{"id": 1, "vector": [1, 2]}]},
     "entities/search": {"data": [[1, 2]]},
+    "entities/update": {"id": 1, "set": {"note": 1}},
     "entities/upsert": {"data": [{"id": 1, "vector": [1, 2]}]},
     # Without one, it is about all collections of the database.
     "jobs/import/list": {"collectionName": "books"},

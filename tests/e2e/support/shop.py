@@ -31,7 +31,7 @@ _numbers = itertools.count(1)
 class State:
     """What the name `books` serves. `None` in its place stands for no collection."""
 
-    #: The text of each row, by part and key.
+    #: The text of each row, by part and key. If the row has a value in the added field `label`, that follows.
     rows: dict[tuple[str, int], str]
     #: The model that has made all vectors.
     model: str = "vowels"
@@ -174,7 +174,7 @@ class Shop:
             return None
 
         def query(**where) -> list[dict]:
-            return once_loaded(lambda: client.query(name, "id >= 0", ["text", "vector"], **where))
+            return once_loaded(lambda: client.query(name, "id >= 0", ["*"], **where))
 
         if self.has_namespaces:
             found = [(part, row) for part in PARTS for row in query(namespace=part)]
@@ -185,7 +185,7 @@ class Shop:
             found = [(part, row) for part in parts for row in query(partition_names=[PARTITIONS[part]])]
         for model in ("vowels", "digits"):
             if all(list(row["vector"]) == vector(row["text"], model) for _, row in found):
-                return State({(part, row["id"]): row["text"] for part, row in found}, model)
+                return State({(part, row["id"]): row["text"] + (row.get("label") or "") for part, row in found}, model)
         raise MilvusException(message=f"no model has made all vectors of {found}")
 
     def check(self) -> None:

@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from enum import Enum, auto
 
 from backups import moment
+from pymilvus import DataType
 from server import run_holdfast
 from shop import SHAPES, Shop, State
 
@@ -144,6 +145,21 @@ def replace_and_drop(shop: Shop) -> Change:
 def delete(shop: Shop) -> Change:
     words = ["delete", shop.live, "--filter", "id in [2, 3]", *shop.tenant("acme")]
     return Change(words, shop.state.without("acme", 2, 3), Undo.KEEPS_NEWER_ROWS)
+
+
+@crossed("update")
+def update(shop: Shop) -> Change:
+    shop.client.add_collection_field("books", "label", DataType.VARCHAR, max_length=20, nullable=True)
+    words = ["update", shop.live, "--filter", "id in [2, 3]", "--set", "label=, on sale", *shop.tenant("acme")]
+    labelled = {key: f"{shop.state.of('acme')[key]}, on sale" for key in (2, 3)}
+    return Change(words, shop.state.adding("acme", labelled), Undo.KEEPS_NEWER_ROWS)
+
+
+@crossed("update", "partitions")
+def update_text(shop: Shop) -> Change:
+    """The text is the input of a function, so this writes whole rows."""
+    words = ["update", shop.live, "--key", "2", "--key", "3", "--set", "text=revised 7"]
+    return Change(words, shop.state.adding("acme", dict.fromkeys((2, 3), "revised 7")), Undo.KEEPS_NEWER_ROWS)
 
 
 @crossed("drop")

@@ -80,6 +80,7 @@ calls! {
     GetLoadState(GetLoadStateRequest) -> milvus::GetLoadStateResponse;
     Insert(InsertRequest) -> milvus::MutationResult;
     Delete(DeleteRequest) -> milvus::MutationResult;
+    Update(UpdateRequest) -> milvus::MutationResult;
     Upsert(UpsertRequest) -> milvus::MutationResult;
     Search(SearchRequest) -> milvus::SearchResults;
     HybridSearch(HybridSearchRequest) -> milvus::SearchResults;

@@ -3,6 +3,7 @@
 //! | module        | what it does                                            |
 //! |---------------|---------------------------------------------------------|
 //! | [`write`]     | insert, upsert, delete                                  |
+//! | [`update`]    | update                                                  |
 //! | [`columns`]   | the rows of a request as columns                        |
 //! | [`search`]    | search and hybrid search                                |
 //! | [`search_data`] | the query vectors or texts of a search                |
@@ -24,6 +25,7 @@ pub(crate) mod search;
 mod search_data;
 mod structs;
 mod templates;
+pub(crate) mod update;
 pub(crate) mod write;
 
 use holdfast_proto::milvus::{common::ConsistencyLevel, milvus, schema};

@@ -9,7 +9,7 @@ use crate::{
     aliases, analyzers,
     call::Call,
     collections, databases,
-    entities::{query, search, write},
+    entities::{query, search, update, write},
     indexes, jobs, namespaces, partitions, privilege_groups,
     refusal::Refusal,
     reply::Reply,
@@ -17,7 +17,12 @@ use crate::{
 };
 
 /// Routes whose memory is charged to the budget for writes.
-pub(crate) const WRITES: [&str; 3] = ["entities/insert", "entities/upsert", "entities/delete"];
+pub(crate) const WRITES: [&str; 4] = [
+    "entities/insert",
+    "entities/upsert",
+    "entities/update",
+    "entities/delete",
+];
 
 type Run = dyn Fn(Call) -> BoxFuture<'static, Result<Response, Refusal>> + Send + Sync;
 
@@ -64,6 +69,7 @@ pub(crate) fn all() -> Vec<Route> {
         route("entities/query", query::query, "Returns the rows that pass a filter, or their number"),
         route("entities/get", query::get, "Returns the rows with these primary keys"),
         route("entities/insert", write::insert, "Inserts rows"),
+        route("entities/update", update::update, "Changes some fields of the rows that have given keys or pass a filter"),
         route("entities/upsert", write::upsert, "Inserts rows, and replaces those with the same primary keys"),
         route("entities/delete", write::delete, "Deletes rows by a filter or by primary keys"),
 

@@ -24,7 +24,7 @@ use std::{
 };
 
 use holdfast_proto::schema::to_wire;
-use holdfast_types::{CollectionSchema, Failure, counted};
+use holdfast_types::{CollectionSchema, DataType, Failure, counted};
 use serde_json::Value;
 
 use crate::{
@@ -59,8 +59,33 @@ pub struct CsvOptions {
     pub null_key: String,
     /// The columns whose numbers or dates are not written in the standard way.
     pub notations: BTreeMap<String, Notation>,
+    /// The columns of dynamic keys that are not read as text, each with its type.
+    pub key_types: BTreeMap<String, KeyType>,
     /// The line of the header, from 1, if the user has named it.
     pub header_line: Option<u64>,
+}
+
+/// The type of the values in the column of a dynamic key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyType {
+    /// Any numbers.
+    Number,
+    /// `true` and `false`.
+    Bool,
+    /// Lists and objects.
+    Json,
+}
+
+impl KeyType {
+    /// The type of a field for such values.
+    #[must_use]
+    pub fn data_type(self) -> &'static DataType {
+        match self {
+            Self::Number => &DataType::Double,
+            Self::Bool => &DataType::Bool,
+            Self::Json => &DataType::Json,
+        }
+    }
 }
 
 impl Default for CsvOptions {
@@ -69,6 +94,7 @@ impl Default for CsvOptions {
             separator: b',',
             null_key: String::new(),
             notations: BTreeMap::new(),
+            key_types: BTreeMap::new(),
             header_line: None,
         }
     }
@@ -96,6 +122,7 @@ pub(crate) fn read(
         return Ok(0);
     };
     let notations = Vec::from_iter(names.iter().map(|it| options.notations.get(it)));
+    let key_types = Vec::from_iter(names.iter().map(|it| options.key_types.get(it).copied()));
     let mut names: Vec<&str> = names.iter().map(String::as_str).collect();
     let targets = names::targets(source, &mut names, schema, str::is_empty).map_err(|problem| {
         let advice = if names.iter().any(|name| is_field(name, schema)) {
@@ -134,16 +161,18 @@ pub(crate) fn read(
                 row.push(',');
             }
             row.push_str(&keys[at]);
-            let standard = match (notations[at], target) {
-                (Some(notation), Target::Field(field))
-                    if notation.suits(&field.data_type) && !null.is(cell) =>
-                {
-                    notation.standard(cell.text)
-                }
-                _ => None,
+            let data_type = match target {
+                Target::Field(field) => Some(&field.data_type),
+                _ => key_types[at].map(KeyType::data_type),
             };
-            let text = standard.as_deref().unwrap_or(cell.text);
-            let written = values::write(&mut row, *target, Cell { text, ..cell }, null);
+            let notation = notations[at]
+                .filter(|it| data_type.is_some_and(|of| it.suits(of)) && !null.is(cell));
+            let standard = notation.and_then(|it| it.standard(cell.text));
+            let cell = Cell {
+                text: standard.as_deref().unwrap_or(cell.text),
+                ..cell
+            };
+            let written = values::write(&mut row, (*target, key_types[at]), cell, null);
             written.map_err(|problem| rows.wrong_value(names[at], &problem))?;
         }
         row.push('}');

@@ -49,7 +49,7 @@ mod write;
 
 pub use self::parquet::exported_schema;
 pub use csv::{
-    CsvOptions, header::UNNAMED, header_below_title, literal::as_json as literal_as_json,
+    CsvOptions, KeyType, header::UNNAMED, header_below_title, literal::as_json as literal_as_json,
     notation::Notation,
 };
 pub use files::Files;

@@ -30,11 +30,13 @@ const EMBEDDED: [(&str, &str); 4] = [
 
 /// Texts that may be as long as a message: values of rows, and filters. Their readers account for
 /// that memory. Every other text is a name or a setting.
-const BULK: [&str; 4] = [
+const BULK: [&str; 6] = [
     ".milvus.proto.schema.StringArray.data",
     ".milvus.proto.milvus.SearchRequest.dsl",
     ".milvus.proto.milvus.QueryRequest.expr",
     ".milvus.proto.milvus.DeleteRequest.expr",
+    ".milvus.proto.milvus.UpdateRequest.filter",
+    ".milvus.proto.milvus.FieldChange.json_value",
 ];
 
 /// A message as it is declared, and the path of its generated type.

@@ -42,13 +42,13 @@ mod tests {
 
     /// The output of `tests/wire/dump_descriptors.py` for this version of pymilvus.
     const PYMILVUS: &str = include_str!("../testdata/pymilvus-3.0.5.descriptors.txt");
-    /// What Milvus has added since that version, and other clients send.
-    const NEWER: [&str; 1] = ["milvus.proto.milvus.ImportRequest.idempotency_key = 9 string"];
+    /// What Milvus has added since that version, and Holdfast's own additions.
+    const ADDED: &str = include_str!("../testdata/added.descriptors.txt");
 
     #[test]
     fn the_public_wire_is_that_of_pymilvus() {
         let ours = listing();
-        let theirs: Vec<&str> = PYMILVUS.lines().chain(NEWER).collect();
+        let theirs: Vec<&str> = PYMILVUS.lines().chain(ADDED.lines()).collect();
         let missing: Vec<&&str> = theirs
             .iter()
             .filter(|line| !ours.contains(**line))
@@ -68,10 +68,10 @@ mod tests {
     fn every_call_of_the_three_services_is_named_once() {
         let names = rpc_names();
         let of = |service: &str| names.iter().filter(|n| n.starts_with(service)).count();
-        assert_eq!(of("milvus.proto.milvus.MilvusService/"), 149);
+        assert_eq!(of("milvus.proto.milvus.MilvusService/"), 150);
         assert_eq!(of("milvus.proto.milvus.ClientTelemetryService/"), 4);
         assert_eq!(of("milvus.proto.milvus.ProxyService/"), 1);
-        assert_eq!(names.len(), 154);
+        assert_eq!(names.len(), 155);
         assert!(names.contains(&"milvus.proto.milvus.MilvusService/Search".to_owned()));
     }
 

@@ -312,7 +312,7 @@ pub const MOVES_ROWS: &str = "holdfast.moves_rows";
 /// rows that are left out in `err_index`, and has the model's answer under this key in its `extra_info`.
 /// Release 0.6.0 ignores it, and refuses the whole insert.
 pub const SKIPS_REFUSED_TEXTS: &str = "holdfast.skips_refused_texts";
-/// In the `base` of a delete, asks for the ids with which it can be undone. In the `extra_info` of its status,
+/// In the `base` of a delete or an update, asks for the ids with which it can be undone. In the `extra_info` of its status,
 /// has them, separated by commas.
 pub const DELETE_IDS: &str = "holdfast.delete_ids";
 

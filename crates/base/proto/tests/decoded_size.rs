@@ -36,9 +36,10 @@ fn decode<T: Message + Default>(bytes: Bytes) -> (u64, u64) {
 type Decode = fn(Bytes) -> (u64, u64);
 
 /// Calls, each with what decodes its requests.
-const CALLS: [(&str, Decode); 10] = [
+const CALLS: [(&str, Decode); 11] = [
     ("Insert", decode::<milvus::InsertRequest>),
     ("Upsert", decode::<milvus::UpsertRequest>),
+    ("Update", decode::<milvus::UpdateRequest>),
     ("Delete", decode::<milvus::DeleteRequest>),
     ("Search", decode::<milvus::SearchRequest>),
     ("HybridSearch", decode::<milvus::HybridSearchRequest>),

@@ -8,6 +8,7 @@
 //! | [`cpu_pool`]      | the threads that compute, apart from the async threads               |
 //! | [`blocking`]      | long computations on an async thread                                 |
 //! | [`memory`]        | one budget for all memory that grows with data, with back-pressure   |
+//! | [`key_turns`]     | orders the writes that have keys in common                           |
 //! | [`shutdown`]      | one signal to stop, and the tasks that must end before the process   |
 //! | [`backoff`]       | the pauses between retries                                           |
 //! | [`reloadable`]    | settings that can change while the process runs                      |
@@ -24,6 +25,7 @@ pub mod clock;
 pub mod cpu_pool;
 pub mod escape;
 pub mod hlc;
+pub mod key_turns;
 pub mod memory;
 pub mod recent_warnings;
 pub mod reloadable;

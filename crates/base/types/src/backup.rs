@@ -5,8 +5,8 @@ use std::{fmt, str::FromStr, time::Duration};
 
 use crate::Timestamp;
 
-/// Identifies a delete event in a collection's history: either the large or the small delete
-/// requests of a period.
+/// Identifies an event in a collection's history that can be undone: either the large or the small
+/// deletes of a period, or its updates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeleteId {
     /// The timestamp of the event's first log record.
@@ -16,6 +16,8 @@ pub struct DeleteId {
     /// Whether the event consists of the period's large requests, rather than its small ones. `None`
     /// if it consists of both.
     pub is_large: Option<bool>,
+    /// Whether the event consists of updates, rather than deletes.
+    pub is_update: bool,
 }
 
 impl fmt::Display for DeleteId {
@@ -27,9 +29,10 @@ impl fmt::Display for DeleteId {
         };
         write!(
             f,
-            "{:x}{size}{:x}",
+            "{:x}{size}{:x}{}",
             self.first.0,
-            self.last.0 - self.first.0
+            self.last.0 - self.first.0,
+            if self.is_update { "U" } else { "" }
         )
     }
 }
@@ -39,15 +42,18 @@ impl FromStr for DeleteId {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let parsed = text.split_once(['L', 'S', 'X']).and_then(|(first, span)| {
+            let is_update = span.ends_with('U');
+            let span = span.strip_suffix('U').unwrap_or(span);
             let first = u64::from_str_radix(first, 16).ok()?;
             let last = first.checked_add(u64::from_str_radix(span, 16).ok()?)?;
             Some(Self {
                 first: Timestamp(first),
                 last: Timestamp(last),
                 is_large: (!text.contains('X')).then(|| text.contains('L')),
+                is_update,
             })
         });
-        parsed.ok_or("this is not the id of a delete: `holdfast history COLLECTION` shows those")
+        parsed.ok_or("this is not the id of a delete or an update: `holdfast history COLLECTION` shows those")
     }
 }
 

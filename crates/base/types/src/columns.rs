@@ -65,6 +65,12 @@ pub fn arrow_field(field: &FieldSchema) -> Field {
     Field::new(&field.name, arrow_type(field), field.nullable).with_metadata(id_metadata(field.id))
 }
 
+/// A nullable Arrow field for a field of which only the id is known.
+#[must_use]
+pub fn field_with_id(id: FieldId, data_type: Arrow) -> Field {
+    Field::new(id.to_string(), data_type, true).with_metadata(id_metadata(id))
+}
+
 /// The Arrow field of the rows' timestamps: `UInt64`.
 #[must_use]
 pub fn timestamp_field() -> Field {

@@ -15,6 +15,8 @@ pub enum FileRole {
     Keys,
     /// Rows that were deleted before the segment was written, with the timestamps of their deletes.
     Deletes,
+    /// Updated values that the Columns file lacks, with the timestamps of their updates.
+    Updates,
     /// The namespaces of the rows, each with its first row.
     Namespaces,
     /// A few vectors that stand for the rows, by which searches choose the near segments.
@@ -28,6 +30,7 @@ impl fmt::Display for FileRole {
             Self::Vector(field) => write!(f, "vector-{field}.arrow"),
             Self::Keys => f.write_str("keys"),
             Self::Deletes => f.write_str("deletes"),
+            Self::Updates => f.write_str("updates"),
             Self::Namespaces => f.write_str("namespaces"),
             Self::Centroids => f.write_str("centroids"),
         }
@@ -47,6 +50,7 @@ impl FromStr for FileRole {
             "columns.arrow" => Ok(Self::Columns),
             "keys" => Ok(Self::Keys),
             "deletes" => Ok(Self::Deletes),
+            "updates" => Ok(Self::Updates),
             "namespaces" => Ok(Self::Namespaces),
             "centroids" => Ok(Self::Centroids),
             _ => name

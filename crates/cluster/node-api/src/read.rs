@@ -187,6 +187,8 @@ pub struct NodeFetch {
     pub rows: Vec<RowRef>,
     /// The fields to return.
     pub fields: Vec<FieldId>,
+    /// The timestamp of the read that found the rows. Later updates are not seen.
+    pub at: Timestamp,
 }
 
 /// The best hits of each query vector, best first.

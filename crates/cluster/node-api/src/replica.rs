@@ -148,6 +148,7 @@ impl NodeFetch {
             view: self.view.clone(),
             rows: places.iter().map(|at| self.rows[*at]).collect(),
             fields: self.fields.clone(),
+            at: self.at,
         };
         let (a, b) =
             futures::future::try_join(fetch_fresh(part(&fresh)), fetch_flushed(part(&flushed)))

@@ -25,9 +25,10 @@ pub struct CompactionJob {
     /// The shard.
     pub shard: ShardId,
     /// The segments to merge, all of one partition unless the collection has a partition key. If
-    /// empty, the job folds the shard's delete logs into its segments' Deletes files.
+    /// empty, the job folds the shard's delete logs into its segments' Deletes and Updates files.
     pub sources: Vec<SegmentId>,
-    /// Rows that were deleted at or before this timestamp are dropped permanently.
+    /// Rows that were deleted at or before this timestamp are dropped permanently, and updates up to
+    /// it are folded into the columns.
     pub drop_deleted_before: Timestamp,
     /// The cutoff for the time to live. Rows that have expired by it are dropped.
     pub expired_before: Option<TtlCutoff>,
@@ -40,6 +41,8 @@ pub struct CompactionJob {
     pub retires_sources: bool,
     /// Divides the rows, which are all of one sector, by namespace or by vector. `parts` is then ignored.
     pub division: Option<Division>,
+    /// Whether to keep all rows of the only source, so that its vectors and their indexes stay.
+    pub only_folds_updates: bool,
 }
 
 /// The outcome of a job.

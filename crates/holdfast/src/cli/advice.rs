@@ -22,6 +22,7 @@ impl Command {
                 command: ModelsCommand::Compare { .. },
             } => Advice::at(server).beside_data(),
             Self::Delete { server, .. }
+            | Self::Update { server, .. }
             | Self::Drop { server, .. }
             | Self::Collections { server, .. }
             | Self::Models { server, .. }

@@ -208,7 +208,7 @@ pub(crate) enum RestoreCommand {
         #[arg(long, conflicts_with = "at")]
         dry_run: bool,
     },
-    /// Bring back the rows of one delete, or those that matched a filter at a moment, with the values
+    /// Bring back the rows of one delete or update, or those that matched a filter at a moment, with the values
     /// that they had. All other rows stay as they are.
     Rows {
         /// The collection.
@@ -217,9 +217,9 @@ pub(crate) enum RestoreCommand {
         /// Only rows of this namespace. In a collection with namespaces, --filter needs it.
         #[arg(long, value_name = "NAME")]
         namespace: Option<String>,
-        /// The delete, as `holdfast history` shows it. Keys that were written since stay as they are.
+        /// The delete or the update, as `holdfast history` shows it. Keys that were written since stay as they are.
         /// Several ids are separated by commas.
-        #[arg(long, value_name = "ID", value_delimiter = ',', conflicts_with_all = ["filter", "at"])]
+        #[arg(long, visible_alias = "undo-update", value_name = "ID", value_delimiter = ',', conflicts_with_all = ["filter", "at"])]
         undo_delete: Option<Vec<DeleteId>>,
         /// Filter on the rows as they were then, such as 'id >= 3400'.
         #[arg(

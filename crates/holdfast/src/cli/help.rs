@@ -7,7 +7,7 @@ const GROUPS: [(&str, &str); 6] = [
     ("Run a server", "standalone server cluster config certs"),
     (
         "Work with data",
-        "import search query delete export copy changes",
+        "import search query update delete export copy changes",
     ),
     (
         "Organise data",

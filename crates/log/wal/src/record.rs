@@ -27,7 +27,7 @@ use holdfast_types::{Code, Coded, CollectionId, Namespace, PartitionId, PkList, 
 use prost::Message;
 
 pub use self::{
-    encoded::EncodedRecord,
+    encoded::{EncodedRecord, WriteCounts},
     encrypted::{EncryptedReceipt, EncryptedRecord},
     import::{ImportPart, ImportRecord},
     rows::{EncodedRows, rows_bytes},
@@ -74,9 +74,11 @@ pub struct WriteRecord {
 pub struct Receipt {
     /// A hash of the request, which tells a repetition from another request with the same key.
     pub fingerprint: u64,
-    /// The first of the consecutive primary keys that the server generated; 0 for none.
+    /// The first of the consecutive primary keys that the server generated; 0 for none. For a piece
+    /// of an update, the number of keys that it deals with.
     pub first_key: i64,
-    /// How many rows a partial upsert or a delete found.
+    /// How many rows a partial upsert, an update or a delete found. For the record that begins an update
+    /// by filter, the timestamp at which its rows are chosen.
     pub found: u64,
 }
 
@@ -96,6 +98,29 @@ pub struct WritePart<Rows = EncodedRows> {
     /// write stay. A delete within one partition must be resolved to keys first. The keys of `rows`
     /// need not be repeated here: the newest row of a key supersedes the older ones.
     pub deletes: Option<PkList>,
+    /// The keys of live rows, wherever in the shard they are, with new values for some of their
+    /// fields. No key is among the rows or the deletes of the same write.
+    pub updates: Option<Rows>,
+}
+
+impl<Rows> WritePart<Rows> {
+    /// A part that changes nothing.
+    #[must_use]
+    pub fn empty(shard: u32) -> Self {
+        Self {
+            shard,
+            partition: PartitionId(0),
+            rows: None,
+            deletes: None,
+            updates: None,
+        }
+    }
+
+    /// Whether the part changes nothing.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_none() && self.deletes.is_none() && self.updates.is_none()
+    }
 }
 
 impl From<WritePart> for WritePart<RecordBatch> {
@@ -106,12 +131,14 @@ impl From<WritePart> for WritePart<RecordBatch> {
             partition,
             rows,
             deletes,
+            updates,
         } = part;
         Self {
             shard,
             partition,
             rows: rows.map(EncodedRows::into_batch),
             deletes,
+            updates: updates.map(EncodedRows::into_batch),
         }
     }
 }
@@ -307,15 +334,18 @@ fn decode_write(write: pb::Write) -> Result<WriteRecord, RecordError> {
             // No server has ever written or honoured this field: a delete applies to the whole
             // shard.
             delete_partition: _,
+            updates,
         } = part;
+        let batch = |bytes: Bytes| {
+            (!bytes.is_empty())
+                .then(|| decode_rows(i, bytes))
+                .transpose()
+        };
         Ok(WritePart {
             shard,
             partition: PartitionId(partition),
-            rows: if rows.is_empty() {
-                None
-            } else {
-                Some(decode_rows(i, rows)?)
-            },
+            rows: batch(rows)?,
+            updates: batch(updates)?,
             deletes: deletes.map(|keys| decode_keys(i, keys)).transpose()?,
         })
     });

@@ -14,7 +14,7 @@ use crate::AdminService;
 /// How often [`finish`] starts over because processes have joined or changed their entries.
 const ATTEMPTS_MAX: usize = 64;
 /// The first release that knows [`FormatLevel::PREVIOUS`].
-const PREVIOUS_RELEASE: &str = "0.6.0";
+const PREVIOUS_RELEASE: &str = "0.7.0";
 
 /// Returns the store's format level, the levels that its processes support, and the features that
 /// wait for a higher level.
@@ -212,16 +212,16 @@ mod tests {
         let names = format!("start {}, p with this release", log_node.node);
         assert!(refused.contains(&names), "{refused}");
         let waits = migrate(&*store, &catalog).await.unwrap().unwrap();
-        assert!(waits.contains("upgrade to 0.6.0 first"), "{waits}");
+        assert!(waits.contains("upgrade to 0.7.0 first"), "{waits}");
         let before = status(&*store).await.unwrap();
         assert!(before.level == 1 && !before.waiting.is_empty());
 
         log_node.generation += 1;
         write(new_log_node(&log_node).delete("member/p")).await;
         assert_eq!(migrate(&*store, &catalog).await.unwrap(), None);
-        assert_eq!(catalog.snapshot().format_level(), FormatLevel::V5);
+        assert_eq!(catalog.snapshot().format_level(), FormatLevel::V6);
         let after = finish(&*store, &catalog).await.unwrap();
-        assert_eq!((after.level, after.processes[0].level), (6, 6));
+        assert_eq!((after.level, after.processes[0].level), (7, 7));
         assert!(after.waiting.is_empty());
     }
 }

@@ -21,6 +21,8 @@ use holdfast_types::{
 };
 use serde_json::{Map, Value, json};
 
+use crate::updates::{RecordPlace, UpdatedRows};
+
 /// Consecutive changes of one kind in one shard.
 #[derive(Clone)]
 pub(crate) struct Run {
@@ -34,6 +36,8 @@ enum Content {
     Rows(PartitionId, RecordBatch),
     /// Rows of an import. [`Run::open`] makes them readable.
     Stored(Arc<SegmentEntry>, Option<ImportedSegment>),
+    /// Updates, and the rows after some of them. [`Run::open`] reads those.
+    Updates(RecordBatch, Option<Arc<UpdatedRows>>),
     /// This many imported rows of namespaces that the reader does not follow.
     Unwanted(usize),
     Truncate,
@@ -54,6 +58,10 @@ pub(crate) fn runs(
         let run = |content| Run { shard, content };
         let deletes = part.deletes.cloned();
         runs.extend(deletes.map(|keys| run(Content::Deletes(keys.into()))));
+        inserts.extend(
+            part.updates
+                .map(|updates| run(Content::Updates(updates.clone(), None))),
+        );
         match part.rows {
             None => {}
             Some(Rows::Logged(rows)) => {
@@ -89,24 +97,40 @@ impl Run {
     pub(crate) fn len(&self) -> usize {
         match &self.content {
             Content::Deletes(keys) => keys.len(),
-            Content::Rows(_, rows) => rows.num_rows(),
+            Content::Rows(_, rows) | Content::Updates(rows, _) => rows.num_rows(),
             Content::Stored(entry, _) => entry.rows as usize,
             Content::Unwanted(rows) => *rows,
             Content::Truncate => 1,
         }
     }
 
-    /// Opens the imported segment that holds the run's rows, if they are not in the log.
+    /// Reads what the log lacks of the changes from index `first` on. Returns the index up to which
+    /// [`Self::changes`] has them.
     pub(crate) async fn open(
         &mut self,
         region: &Region,
-        meta: &CollectionMeta,
-    ) -> Result<(), Failure> {
-        if let Content::Stored(entry, segment @ None) = &mut self.content {
-            let pool = region.proxy.pool();
-            *segment = Some(ImportedSegment::open(&region.store, pool, entry, meta).await?);
+        meta: &Arc<CollectionMeta>,
+        (place, first): (RecordPlace, usize),
+        followed: Option<&Namespace>,
+    ) -> Result<usize, Failure> {
+        match &mut self.content {
+            Content::Stored(entry, segment @ None) => {
+                let pool = region.proxy.pool();
+                *segment = Some(ImportedSegment::open(&region.store, pool, entry, meta).await?);
+            }
+            Content::Updates(updates, rows) => {
+                let reading = UpdatedRows::read(
+                    region,
+                    meta,
+                    (self.shard, place),
+                    (updates, first),
+                    followed,
+                );
+                return Ok(rows.insert(Arc::new(reading.await?)).end);
+            }
+            _ => {}
         }
-        Ok(())
+        Ok(self.len())
     }
 
     /// Returns `count` changes of the run, starting at index `first`. Those of other namespaces than
@@ -140,7 +164,31 @@ impl Run {
             Ok(Some(change))
         };
         let delete = |key| with_key(key, change(Kind::Delete));
+        let insert = |key, partition, json| {
+            // A write that raced with the drop of its partition only replaces older rows.
+            let Some(partition) = meta.partition_by_id(partition) else {
+                return delete(key);
+            };
+            // Requests to a collection with namespaces would take the partition's name for a namespace.
+            let partition = if has_namespaces { "" } else { &partition.name };
+            let insert = Change {
+                partition: partition.to_owned(),
+                json,
+                ..change(Kind::Insert)
+            };
+            with_key(key, insert)
+        };
+        let closed = || Failure::internal("a run of changes is not open");
         let (partition, rows) = match &self.content {
+            Content::Updates(updates, rows) => {
+                let rows = &rows.as_ref().ok_or_else(closed)?.rows;
+                let keys = primary_keys(&updates.slice(first, count), meta.schema.primary().id)?;
+                let changes = keys.iter().map(|key| match rows.get(&key) {
+                    Some((partition, json)) => insert(key, *partition, json.clone()),
+                    None => Ok(None),
+                });
+                return changes.collect();
+            }
             Content::Truncate => return Ok(vec![Some(change(Kind::Truncate))]),
             Content::Unwanted(_) => return Ok(vec![None; count]),
             Content::Deletes(keys) => {
@@ -150,7 +198,6 @@ impl Run {
             }
             Content::Rows(partition, rows) => (*partition, rows.slice(first, count)),
             Content::Stored(entry, segment) => {
-                let closed = || Failure::internal("an imported segment is not open");
                 let segment = segment.as_ref().ok_or_else(closed)?;
                 (entry.partition, segment.rows(first, count)?)
             }
@@ -159,28 +206,15 @@ impl Run {
         if !keys.iter().any(|key| is_wanted(&key)) {
             return Ok(vec![None; count]);
         }
-        // A write that raced with the drop of its partition only replaces older rows.
-        let Some(partition) = meta.partition_by_id(partition) else {
-            return keys.iter().map(delete).collect();
-        };
-        let inserts = keys.iter().zip(json_rows(&rows, meta)?);
-        // Requests to a collection with namespaces would take the partition's name for a namespace.
-        let partition = if has_namespaces { "" } else { &partition.name };
-        let inserts = inserts.map(|(key, json)| {
-            let insert = Change {
-                partition: partition.to_owned(),
-                json,
-                ..change(Kind::Insert)
-            };
-            with_key(key, insert)
-        });
-        inserts.collect()
+        let rows = keys.iter().zip(json_rows(&rows, meta)?);
+        rows.map(|(key, json)| insert(key, partition, json))
+            .collect()
     }
 }
 
 /// Encodes rows as JSON, with the fields that a query for `*` returns. A field that was added
 /// during the write gets its default.
-fn json_rows(rows: &RecordBatch, meta: &CollectionMeta) -> Result<Vec<String>, Failure> {
+pub(crate) fn json_rows(rows: &RecordBatch, meta: &CollectionMeta) -> Result<Vec<String>, Failure> {
     let mut fields = Vec::new();
     let mut values = Vec::new();
     let readable = meta.schema.visible_fields();

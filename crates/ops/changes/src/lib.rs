@@ -11,11 +11,13 @@
 //! | `merge`   | puts the channels and the definitions into one order     |
 //! | `log`     | the records of one channel after a position              |
 //! | `events`  | the changes that a record or a definition stands for     |
+//! | `updates` | the whole rows that updates have left                    |
 
 mod cursor;
 mod events;
 mod log;
 mod merge;
 mod service;
+mod updates;
 
 pub use service::ChangeStream;

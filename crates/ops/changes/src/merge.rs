@@ -2,7 +2,7 @@
 //!
 //! The channels are closed at a timestamp first, so no record up to it can still appear.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{collections::VecDeque, ops::Range, sync::Arc};
 
 use holdfast_history as history;
 use holdfast_meta::{CollectionMeta, collection_from_bytes};
@@ -16,6 +16,7 @@ use crate::{
     cursor::{Cursor, fingerprint, not_a_cursor},
     events::{self, Run},
     log::Log,
+    updates::RecordPlace,
 };
 
 /// A batch ends after this many bytes of records, even if all were about other collections.
@@ -139,7 +140,14 @@ impl Merge<'_> {
             let mut delivered = None;
             if change.collection == CollectionId(self.cursor.collection) && !change.is_empty() {
                 let channel = ChannelId(log.position.channel);
-                delivered = self.deliver(channel, &change, next.delivered).await?;
+                let place = RecordPlace {
+                    term: log.position.term,
+                    lsn,
+                    ts,
+                };
+                delivered = self
+                    .deliver(channel, place, &change, next.delivered)
+                    .await?;
                 log.position.changed = lsn.0;
             }
             log.position.lsn = lsn.0;
@@ -204,6 +212,7 @@ impl Merge<'_> {
     async fn deliver(
         &mut self,
         channel: ChannelId,
+        place: RecordPlace,
         change: &history::Change<'_>,
         done: u64,
     ) -> Result<Option<u64>, Failure> {
@@ -228,8 +237,9 @@ impl Merge<'_> {
                 if self.room == 0 && delivered > 0 {
                     return Ok(Some(delivered));
                 }
-                run.open(self.region, &meta).await?;
-                let (changes, next, room) = self.encode(&run, first, ts, &meta).await?;
+                let opening = run.open(self.region, &meta, (place, first), self.namespace.as_ref());
+                let end = Box::pin(opening).await?;
+                let (changes, next, room) = self.encode(&run, first..end, ts, &meta).await?;
                 first = next;
                 self.changes.extend(changes);
                 self.room = room;
@@ -239,12 +249,12 @@ impl Merge<'_> {
         Ok(None)
     }
 
-    /// Encodes as many changes of `run` as fit, starting at `first`, and at least one. Also returns
+    /// Encodes as many of these changes of `run` as fit, and at least one. Also returns
     /// the index of the next change, and the bytes of room left.
     async fn encode(
         &self,
         run: &Run,
-        first: usize,
+        Range { start: first, end }: Range<usize>,
         ts: Timestamp,
         meta: &Arc<CollectionMeta>,
     ) -> Result<(Vec<Change>, usize, usize), Failure> {
@@ -257,8 +267,8 @@ impl Merge<'_> {
             let mut changes = Vec::new();
             let mut step = 1;
             let mut next = first;
-            while next < run.len() && (room > 0 || next == first) {
-                let range = (next, step.min(run.len() - next));
+            while next < end && (room > 0 || next == first) {
+                let range = (next, step.min(end - next));
                 for change in run.changes(range, ts, &meta, namespace.as_ref())? {
                     if room == 0 && next > first {
                         break;

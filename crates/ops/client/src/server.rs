@@ -127,6 +127,7 @@ calls! {
     "SelectUser": SelectUserRequest -> SelectUserResponse;
     "ShowCollections": ShowCollectionsRequest -> ShowCollectionsResponse;
     "ShowPartitions": ShowPartitionsRequest -> ShowPartitionsResponse;
+    "Update": UpdateRequest -> MutationResult;
     "Upsert": UpsertRequest -> MutationResult;
 }
 

@@ -10,6 +10,7 @@
 //! | `progress`   | a line of progress on a terminal                |
 //! | [`names`]    | suggests the nearest name for an unknown one    |
 //! | [`rows`]     | searches, queries, deletes and drops            |
+//! | [`update`]   | changes some fields of rows                     |
 //! | [`catalog`]  | collections, databases and aliases              |
 //! | [`models`]   | the embedding models of a collection            |
 //! | [`access`]   | users, access roles and API keys                |
@@ -37,6 +38,7 @@ pub mod names;
 mod progress;
 pub mod region;
 pub mod rows;
+pub mod update;
 pub mod upgrade;
 
 pub use advice::Advice;

@@ -310,7 +310,14 @@ pub async fn delete(remote: &RemoteFlags, flags: &DeleteFlags) -> anyhow::Result
     let deleted = done.delete_cnt.unsigned_abs();
     let status = done.status.unwrap_or_default();
     let ids = status.extra_info.get(DELETE_IDS).filter(|_| deleted > 0);
-    let undo = ids.map(|ids| undo_delete(remote, collection, namespace.as_deref(), ids));
+    let undo = ids.map(|ids| {
+        undo_command(
+            remote,
+            collection,
+            namespace.as_deref(),
+            ("--undo-delete", ids),
+        )
+    });
     let rows = counted(deleted, "row");
     let text = match &undo {
         Some(undo) => format!("Deleted {rows}. {}", undo_advice(undo)),
@@ -327,16 +334,16 @@ pub async fn delete(remote: &RemoteFlags, flags: &DeleteFlags) -> anyhow::Result
     Ok(Answer { json, text }.shown(remote.json))
 }
 
-/// The command that brings back the rows of some deletes, except those that were written since.
-fn undo_delete(
+/// The command that brings back the rows of some deletes or updates, except those that were written since.
+pub(crate) fn undo_command(
     remote: &RemoteFlags,
     collection: &str,
     namespace: Option<&str>,
-    ids: &str,
+    (flag, ids): (&str, &str),
 ) -> String {
     let mut words = vec!["restore rows".to_owned(), operand(collection)];
     words.extend(namespace.map(|it| option("--namespace", it)));
-    words.push(option("--undo-delete", ids));
+    words.push(option(flag, ids));
     remote.commands().line(words.join(" "))
 }
 
@@ -421,17 +428,23 @@ async fn drop_namespace(
             first: Timestamp(before.0 + 1),
             last: rows::moment_now(at, &all).await?,
             is_large: None,
+            is_update: false,
         })
     };
     let id = period.await;
     let id = id.context("the namespace is dropped, but the moment for an undo is unknown")?;
-    let undo = undo_delete(remote, collection, Some(namespace), &id.to_string());
+    let undo = undo_command(
+        remote,
+        collection,
+        Some(namespace),
+        ("--undo-delete", &id.to_string()),
+    );
     let text = format!("Dropped {what}. {}", undo_advice(&undo));
     let json =
         json!({ "dropped": collection, "namespace": namespace, "rows": count, "undo": undo });
     Ok(Answer { json, text }.shown(remote.json))
 }
 
-fn undo_advice(command: &str) -> String {
+pub(crate) fn undo_advice(command: &str) -> String {
     format!("Within the recovery window, this undoes it: {command}\n")
 }

@@ -20,7 +20,7 @@ mod selection;
 mod uploaded;
 
 use std::{
-    collections::HashSet,
+    collections::{BTreeMap, HashSet},
     io::{self, BufWriter, Write},
 };
 
@@ -29,7 +29,7 @@ use encoding_rs::Encoding;
 use holdfast_documents::{Contents, Reader};
 use holdfast_row_files::Source;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_64;
 
 pub(crate) use folders::{Folders, is_folders_key};
@@ -50,7 +50,7 @@ pub(crate) const PAGE: &str = "page";
 /// The column with a passage, below its title and headings.
 pub(crate) const TEXT: &str = "text";
 const HEADING: &str = "heading";
-const POSITION: &str = "position";
+pub(crate) const POSITION: &str = "position";
 /// The columns of the row that an import makes from a passage.
 pub(crate) const COLUMNS: [&str; 5] = [PATH, HEADING, PAGE, POSITION, TEXT];
 
@@ -127,7 +127,10 @@ impl Documents<'_> {
             encoding: self.encoding,
         };
         let (rows, listing) = match self.origin {
-            Origin::Local(listing) => (cut_listed(listing, &reader, observer)?, Some(listing)),
+            Origin::Local(listing) => (
+                cut_listed(listing, &reader, &options.set, observer)?,
+                Some(listing),
+            ),
             Origin::Uploaded(uploaded) => (uploaded.cut(&reader, observer)?, None),
         };
         let mut unreadable = listing.map(|it| it.unreadable.clone()).unwrap_or_default();
@@ -171,7 +174,12 @@ impl Passages {
     }
 }
 
-fn cut_listed(listing: &Listing, reader: &Reader, observer: Observer<'_>) -> anyhow::Result<Rows> {
+fn cut_listed(
+    listing: &Listing,
+    reader: &Reader,
+    set: &BTreeMap<String, Value>,
+    observer: Observer<'_>,
+) -> anyhow::Result<Rows> {
     let file = tempfile::tempfile().context("cannot create a temporary file: set TMPDIR")?;
     let mut cuts = Vec::new();
     let mut texts = HashSet::new();
@@ -185,7 +193,7 @@ fn cut_listed(listing: &Listing, reader: &Reader, observer: Observer<'_>) -> any
                 if has_claims {
                     texts.extend(hashes);
                 }
-                let written = write_rows(path, &contents, &file);
+                let written = write_rows(path, &contents, set, &file);
                 Ok(written.context("cannot write a temporary file: set TMPDIR")?)
             }
             Err(error) => Err(error),
@@ -239,6 +247,12 @@ pub(crate) fn check_options(options: &Options) -> anyhow::Result<()> {
             "{flag} is for tables, and these files are documents: leave it out"
         );
     }
+    for name in options.set.keys() {
+        ensure!(
+            !COLUMNS.contains(&&**name),
+            "--set: the documents give each passage its {name:?}: choose another field"
+        );
+    }
     for column in &options.exclude {
         ensure!(
             column != PATH,
@@ -261,17 +275,26 @@ fn searched_texts(contents: &Contents) -> impl Iterator<Item = String> {
     })
 }
 
-fn write_rows(path: &str, contents: &Contents, to: impl Write) -> io::Result<Cut> {
+/// Writes a row for each passage, with the further values in `set`.
+fn write_rows(
+    path: &str,
+    contents: &Contents,
+    set: &BTreeMap<String, Value>,
+    to: impl Write,
+) -> io::Result<Cut> {
     let mut to = BufWriter::new(to);
     let passages = contents.passages.iter().zip(searched_texts(contents));
     for (position, (passage, text)) in passages.enumerate() {
-        let row = json!({
+        let mut row = json!({
             PATH: path,
             HEADING: *passage.heading,
             PAGE: passage.page,
             POSITION: position,
             TEXT: text,
         });
+        for (name, value) in set {
+            row[name] = value.clone();
+        }
         writeln!(to, "{row}")?;
     }
     to.flush()?;

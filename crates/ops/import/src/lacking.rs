@@ -7,7 +7,7 @@ use holdfast_types::{CollectionSchema, FieldSchema};
 use crate::layout::Layout;
 
 /// What the files say nothing about. The default is nothing: the files stand for whole rows.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Lacking {
     /// Fields and structs, without the primary key and the outputs of functions.
     pub(crate) fields: BTreeSet<String>,
@@ -36,8 +36,10 @@ impl Lacking {
         self.fields.is_empty() && self.own_keys.is_none()
     }
 
-    pub(crate) fn may_lack_keys(&self) -> bool {
-        self.own_keys.is_some()
+    /// Names what the files lack, for a note.
+    pub(crate) fn describe(&self) -> String {
+        let keys = self.own_keys.as_ref().map(|_| "any other dynamic keys");
+        Vec::from_iter(self.fields.iter().map(String::as_str).chain(keys)).join(", ")
     }
 
     pub(crate) fn has_field(&self, field: &FieldSchema) -> bool {

@@ -1,6 +1,6 @@
 //! Chooses the analyzer for keyword search by the language of a column.
 
-mod level_5;
+mod milvus;
 
 use holdfast_client::server::Server;
 use holdfast_proto::{kv::pair, milvus::common::KeyValuePair};
@@ -40,7 +40,7 @@ pub(crate) fn guess(sample: &str, server: &Server) -> anyhow::Result<Guess> {
         notes.push(format!("{name}. --analyzer chooses another way."));
     }
     let mut analyzer = json!({"tokenizer": "multilingual", "filter": filters});
-    notes.extend(level_5::fall_back(&mut analyzer, language, server)?);
+    notes.extend(milvus::fall_back(&mut analyzer, language, server)?);
     let mut params = vec![pair(ANALYZER_PARAMS, analyzer.to_string())];
     // English stop words can be nouns of another language in Latin letters, such as "or" in French.
     if detected.is_none_or(|it| it.lang() == Lang::Eng || it.script() != Script::Latin) {

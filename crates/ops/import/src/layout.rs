@@ -120,6 +120,7 @@ pub(crate) fn field_for<'s>(
 }
 
 /// The columns that fill fields, each with the name of its field.
+#[derive(Clone)]
 pub(crate) struct Layout {
     filled: Vec<(String, String)>,
     /// The columns that the readers rename or leave out.
@@ -171,7 +172,7 @@ impl Layout {
         if !dynamic.is_empty() {
             let names = Vec::from_iter(dynamic.iter().take(10).map(|it| &it.name));
             let as_text = if dynamic.iter().any(|it| it.is_untyped) {
-                " Their values from CSV files are text."
+                " Values from CSV files are text, unless the stored rows have another type there."
             } else {
                 ""
             };

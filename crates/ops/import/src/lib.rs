@@ -27,6 +27,7 @@
 //! | `float16`    | vectors that are stored in 16 bits                      |
 //! | `language`   | the analyzer for the language of a column |
 //! | `layout`     | which column fills which field                          |
+//! | `key_types`  | the types of dynamic keys that CSV files fill           |
 //! | `lacking`    | the fields and dynamic keys that no column fills        |
 //! | `growth`     | empty cells and new columns in a synced table           |
 //! | `header`     | files that are no version of a synced table             |
@@ -56,6 +57,7 @@ mod header;
 mod hive;
 mod infer;
 mod join;
+mod key_types;
 mod keys;
 mod kinds;
 mod lacking;

@@ -257,7 +257,10 @@ pub(crate) fn choose(
         if has_sheets && has_points && given[0] != Some(DecimalPoint) {
             continue;
         }
-        let known = known_type(column, existing, options)?;
+        let known = match files.csv.key_types.get(&name) {
+            Some(key_type) => Some(key_type.data_type().clone()),
+            None => known_type(column, existing, options)?,
+        };
         let readings = std::mem::take(&mut column.readings);
         for ((rivals, notations), given) in readings.0.iter().zip(RIVALS).zip(given) {
             if known.as_ref().is_some_and(|it| !notations[0].suits(it)) {
@@ -300,7 +303,7 @@ fn known_type(
     let name = &column.name;
     if let Some(schema) = existing {
         let field = field_for(name, schema, options).and_then(|it| schema.field(it));
-        // A dynamic key from a CSV file is text.
+        // A dynamic key from a CSV file is text, unless the stored rows give it another type.
         return Ok(Some(
             field.map_or(DataType::VarChar, |it| it.data_type.clone()),
         ));

@@ -37,10 +37,13 @@ pub struct Options {
     pub drop_replaced: bool,
     /// Reserve no disk space, so that the server gives up history if the rows need its space.
     pub no_reserve: bool,
-    /// When rows are compared, clear the fields and dynamic keys that the files lack. An upload
-    /// never compares them so.
-    #[serde(skip)]
+    /// In the stored rows that have keys of the files, clear the fields and dynamic keys that the files lack.
     pub clear_missing: bool,
+    /// Leave out the rows whose keys have no stored row.
+    pub update_only: bool,
+    /// Further columns for all passages of documents, each with its value. An upload has none.
+    #[serde(skip)]
+    pub set: BTreeMap<String, serde_json::Value>,
     /// The column with the primary key.
     pub key: Option<String>,
     /// Use no column as the primary key.
@@ -95,6 +98,10 @@ impl Options {
             !self.replace || !self.must_be_new,
             "give either --replace or --must-be-new"
         );
+        ensure!(
+            !self.update_only || !(self.replace || self.must_be_new),
+            "--update-only changes the rows of a collection that exists, so it takes no --replace or --must-be-new"
+        );
         ensure!(self.replace || !self.fresh, "--fresh is for --replace");
         ensure!(
             self.replace || !self.drop_replaced,
@@ -129,7 +136,7 @@ impl Options {
     }
 
     /// The flags that only tables take, and whether each is given.
-    pub(crate) fn for_tables(&self) -> [(&'static str, bool); 6] {
+    pub(crate) fn for_tables(&self) -> [(&'static str, bool); 7] {
         [
             ("--separator", self.separator.is_some()),
             ("--header-line", self.header_line.is_some()),
@@ -137,6 +144,7 @@ impl Options {
             ("--date-order", self.date_order.is_some()),
             ("--null", self.null.is_some()),
             ("--key", self.key.is_some()),
+            ("--update-only", self.update_only),
         ]
     }
 

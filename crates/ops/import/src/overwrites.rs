@@ -11,7 +11,16 @@ use crate::{
 /// The note for files without a key.
 pub(crate) const WITHOUT_KEYS: &str = "The rows have no key, so they are added. If a file with exactly this content was imported before, its rows are replaced instead, which undoes later edits and deletes of them.";
 
-/// The note for files with a key.
+/// The note for files with a key, if stored rows keep what the files lack.
+pub(crate) fn keeping(existing: &Existing, kept: &Lacking) -> String {
+    format!(
+        "Stored rows with the same {} get the values of the files, and keep the others: {}. --clear-missing clears those.",
+        existing.schema.primary().name,
+        kept.describe()
+    )
+}
+
+/// The note for files with a key, if their rows replace the stored ones.
 pub(crate) async fn with_keys(
     at: Collection<'_>,
     existing: &Existing,
@@ -22,12 +31,11 @@ pub(crate) async fn with_keys(
         "Rows replace those with the same {}.",
         existing.schema.primary().name
     );
-    let mut lost = Vec::from_iter(lacking.fields.iter().map(String::as_str));
-    lost.extend(lacking.may_lack_keys().then_some("any other dynamic keys"));
-    if !lost.is_empty() {
-        note += &format!(" Those lose what the files lack: {}.", lost.join(", "));
+    if !lacking.is_empty() {
+        note += &format!(" Those lose what the files lack: {}.", lacking.describe());
     }
-    if !existing.has_namespaces && existing.schema.partition_key().is_none() {
+    if !options.update_only && !existing.has_namespaces && existing.schema.partition_key().is_none()
+    {
         let partition = options.partition.as_deref().unwrap_or(DEFAULT_PARTITION);
         let listed = at.server.ask(request!(ShowPartitionsRequest, at)).await?;
         // A user who may not list the partitions is warned too.

@@ -25,7 +25,7 @@ use crate::{
     doubts,
     empty_texts::{self, EmptyTexts},
     files::Files,
-    float16, growth, header, infer, join, keys,
+    float16, growth, header, infer, join, key_types, keys,
     lacking::Lacking,
     layout::{self, Layout},
     lengths::{self, Lengths},
@@ -49,6 +49,7 @@ pub(crate) enum Mode {
 }
 
 /// What an import has found out before it changes anything.
+#[derive(Clone)]
 pub(crate) struct Planned {
     pub(crate) plan: Plan,
     /// The schema and the properties to create the collection with, unless it exists.
@@ -112,6 +113,10 @@ pub(crate) fn plan(
     let mut notes = Vec::from_iter(join::join(files, &mut profile)?);
     notes.extend(files.about_titles()?);
     let stored = existing.map(|it| &it.schema);
+    if let Some(schema) = stored {
+        let finding = key_types::find(at, schema, &profile, options);
+        files.csv.key_types = Handle::current().block_on(finding)?;
+    }
     notes.extend(notations::choose(files, &mut profile, stored, options)?);
     let namespace_column = namespaces::find_column(&profile, existing, options)?;
     if let Some(column) = &namespace_column {
@@ -192,7 +197,9 @@ pub(crate) fn plan(
                 }
                 Mode::Passages => {
                     let page = options.rename.get(PAGE).map_or(PAGE, String::as_str);
-                    let fields = new.fields.iter_mut().filter(|it| it.name == page);
+                    let fields = new.fields.iter_mut();
+                    let fields =
+                        fields.filter(|it| it.name == page || options.set.contains_key(&it.name));
                     fields.for_each(|it| it.nullable = true);
                 }
             }
@@ -250,7 +257,7 @@ pub(crate) fn plan(
         .fields
         .extend(namespace_column.map(|_| holdfast_client::namespaces::column()));
     let mut added = Vec::new();
-    if existing.is_some() && mode == Mode::Sync {
+    if existing.is_some() && (mode == Mode::Sync || !options.set.is_empty()) {
         added = growth::plan_fields(at.server, &mut schema, &profile, options, &mut notes)?;
     }
     let layout = Layout::new(&profile, &schema, &zone, options, &mut notes)?;
@@ -285,23 +292,29 @@ pub(crate) fn plan(
             new.properties.push(pair(IMPORT_FIRST_KEYS, "none"));
         }
     }
-    if let Some(existing) = existing.filter(|_| mode == Mode::Add) {
-        let lacking = Lacking::new(&existing.schema, &layout);
-        notes.push(match key_column {
-            Some(_) => Handle::current()
-                .block_on(overwrites::with_keys(at, existing, &lacking, options))?,
-            None => overwrites::WITHOUT_KEYS.to_owned(),
-        });
-    }
+    let has_keys = key_column.is_some();
+    ensure!(
+        !options.update_only || (existing.is_some() && has_keys),
+        "--update-only needs a collection that exists, and a column with its primary key"
+    );
     let mut kept = Lacking::default();
     let mut cleared = Lacking::default();
-    if existing.is_some() && mode != Mode::Add && !is_emptied {
+    if existing.is_some() && (mode != Mode::Add || has_keys) && !is_emptied {
         let lacking = Lacking::new(&schema, &layout);
         if options.clear_missing {
             cleared = lacking;
         } else {
             kept = lacking;
         }
+    }
+    if let Some(existing) = existing.filter(|_| mode == Mode::Add) {
+        notes.push(if !has_keys {
+            overwrites::WITHOUT_KEYS.to_owned()
+        } else if kept.is_empty() {
+            Handle::current().block_on(overwrites::with_keys(at, existing, &cleared, options))?
+        } else {
+            overwrites::keeping(existing, &kept)
+        });
     }
     Ok(Planned {
         added,
@@ -316,7 +329,7 @@ pub(crate) fn plan(
             fields: layout.fields(&schema, existing.is_some()),
             notes,
         },
-        has_keys: key_column.is_some(),
+        has_keys,
         row_bytes: 0,
         recreates_export: is_export && existing.is_none(),
         new,

@@ -2,7 +2,7 @@
 
 use std::{borrow::Cow, cell::Cell, sync::Arc};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use holdfast_client::server::{Collection, Server};
 use holdfast_proto::{
     kv::{self, pair},
@@ -11,7 +11,10 @@ use holdfast_proto::{
 };
 use holdfast_runtime::MemoryBudget;
 use holdfast_types::{
-    Failure, FunctionKind, namespace::NAMESPACE_COLUMN, property::IMPORT_REPLACED, shell::Commands,
+    Failure, FunctionKind,
+    namespace::NAMESPACE_COLUMN,
+    property::{IMPORT_REPLACED, Properties},
+    shell::Commands,
 };
 use tokio::runtime::Handle;
 
@@ -180,6 +183,10 @@ impl Import<'_> {
         let mut options = Cow::Borrowed(self.options);
         let (mode, passages, mut files) = match self.source {
             Source::Tables(inputs) => {
+                ensure!(
+                    options.set.is_empty(),
+                    "--set is for documents, and these files are tables: add a column, or update the rows afterwards"
+                );
                 let mode = if self.is_sync { Mode::Sync } else { Mode::Add };
                 (mode, None, self.open(inputs)?)
             }
@@ -276,19 +283,27 @@ impl Import<'_> {
             options,
             observer,
         });
+        let comparison = Comparison {
+            at,
+            id: target.as_ref().map(|it| it.id),
+            files: &files,
+            planned: &planned,
+            passages,
+            is_sync: self.is_sync,
+            rows_left: Cell::new(0),
+            options,
+            observer,
+        };
         if mode != Mode::Add {
-            let comparison = Comparison {
-                at,
-                id: target.as_ref().map(|it| it.id),
-                files: &files,
-                planned: &planned,
-                passages,
-                is_sync: self.is_sync,
-                rows_left: Cell::new(0),
-                options,
-                observer,
-            };
             self.write_difference(&comparison, writer.as_ref(), &mut report)?;
+        } else if !planned.kept.is_empty() || options.update_only {
+            comparison.check_new_rows(&mut report)?;
+            if let Some(writer) = writer {
+                let renews = writer.target.properties.ttl().is_some();
+                writer.run_with(!options.update_only, &mut report, |report| {
+                    comparison.merge_all(renews, report)
+                })?;
+            }
         } else if let Some(writer) = writer.filter(|_| report.plan.rows > 0) {
             writer.run(&planned, &mut report)?;
         }
@@ -398,6 +413,12 @@ impl Import<'_> {
         if changes.changed > 0 && !kept.is_empty() {
             report.plan.notes.push(format!(
                 "Changed rows keep their values in the fields that the files lack: {}. --clear-missing clears them.",
+                Vec::from_iter(kept.iter().cloned()).join(", ")
+            ));
+        }
+        if comparison.passages.is_some() && difference.without_origin() > 0 && !kept.is_empty() {
+            report.plan.notes.push(format!(
+                "The passages of new documents have no values in {}. --set gives them some.",
                 Vec::from_iter(kept.iter().cloned()).join(", ")
             ));
         }

@@ -9,11 +9,15 @@
 //! | `matching` | which stored row belongs to which row of the files        |
 //! | `apply`    | inserts, updates and deletes                              |
 //! | `rewrite`  | whole rows that keep what the files lack                  |
+//! | `origins`  | the stored passage whose values a new one gets            |
+//! | `merging`  | a plain import of files that lack some fields             |
 //! | `repeated` | the comparison of a plain import, piece by piece          |
 //! | `stored`   | reads stored rows by their keys                           |
 
 mod apply;
 mod matching;
+mod merging;
+mod origins;
 mod repeated;
 mod rewrite;
 mod stored;
@@ -29,15 +33,17 @@ use tokio::runtime::Handle;
 
 use crate::{
     Changes, Options, Stage,
-    documents::{Findings, PATH, Passages, Survey, TEXT},
+    documents::{Findings, PATH, POSITION, Passages, Survey, TEXT},
     files::Files,
     layout::field_for,
     plan::Planned,
     report::Observer,
 };
 use matching::{Action, Matcher};
+use origins::Origins;
 pub(crate) use repeated::{Repeated, select_rows};
 pub(crate) use stored::Place;
+pub(crate) use values::objects_of;
 use values::{Compared, Digest, texts_in};
 
 /// The rows of the files, and the stored rows that they stand for.
@@ -74,6 +80,12 @@ pub(crate) struct Difference {
 }
 
 impl Difference {
+    /// The number of new rows that get no values from a stored one.
+    pub(crate) fn without_origin(&self) -> u64 {
+        let is_without = |action: &&Action| matches!(action, Action::Add { origin: None, .. });
+        self.actions.iter().filter(is_without).count() as u64
+    }
+
     /// Names the stored values that are cleared because the files lack their columns.
     pub(crate) fn cleared_values(&self) -> Option<String> {
         let found = self.cleared.iter().filter(|(_, rows)| **rows > 0);
@@ -106,8 +118,13 @@ impl Comparison<'_> {
         } = self.planned;
         let compared = Compared::new(schema, zone, &self.planned.kept);
         let mut cleared = BTreeMap::new();
+        let mut origins = self.origins()?;
         let (stored, findings) = if plan.exists {
-            let reading = Handle::current().block_on(self.stored_rows(&compared, &mut cleared));
+            let reading = Handle::current().block_on(self.stored_rows(
+                &compared,
+                &mut cleared,
+                origins.as_mut(),
+            ));
             reading.context("cannot read the stored rows to compare them")?
         } else {
             (Vec::new(), Findings::default())
@@ -122,6 +139,7 @@ impl Comparison<'_> {
         self.files.read(read_as, u64::MAX, &mut |_, piece| {
             let rows = piece.rows as usize;
             let columns = compared.columns(&compared.arrays(piece.columns, rows)?, |_| true)?;
+            origins.iter_mut().for_each(|it| it.add_new(&columns, rows));
             let mut keys = compared.keys(&columns)?.into_iter();
             for digest in compared.digests(&columns, rows)? {
                 matcher.add(keys.next(), digest);
@@ -129,7 +147,10 @@ impl Comparison<'_> {
             done += rows as u64;
             Ok((self.observer)(Stage::Comparing.at(done, Some(plan.rows)))?)
         })?;
-        let (actions, gone) = matcher.finish();
+        let (mut actions, gone) = matcher.finish();
+        if let Some(origins) = origins {
+            origins.assign(&mut actions);
+        }
         let mut changes = Changes {
             deleted: gone.len() as u64,
             ..Changes::default()
@@ -143,22 +164,46 @@ impl Comparison<'_> {
             }
             changes.embedded += u64::from(action.calls_model());
         }
-        if let Some(field) = self.planned.kept.required(schema)
-            && changes.added > 0
-        {
-            bail!(
-                "the files have no column for the required field {field}, so {} can't be added, and nothing was changed. Add the column, or leave those rows out",
-                counted(changes.added, "new row")
-            );
-        }
-        Ok(Difference {
+        let difference = Difference {
             cleared,
             actions,
             gone,
             stored: stored_count,
             findings,
             changes,
-        })
+        };
+        self.check_can_add(difference.without_origin(), "leave those rows out")?;
+        Ok(difference)
+    }
+
+    /// Refuses to add rows that lack a required field. `remedy` says what else the user can do.
+    fn check_can_add(&self, rows: u64, remedy: &str) -> anyhow::Result<()> {
+        if let Some(field) = self
+            .planned
+            .kept
+            .required(&self.planned.schema)
+            .filter(|_| rows > 0)
+        {
+            bail!(
+                "the files have no column for the required field {field}, so {} can't be added, and nothing was changed. Add the column, or {remedy}",
+                counted(rows, "new row")
+            );
+        }
+        Ok(())
+    }
+
+    /// Finds the origins of new passages, if stored ones may have values of their own.
+    fn origins(&self) -> anyhow::Result<Option<Origins<'_>>> {
+        if self.passages.is_none() || self.planned.kept.is_empty() {
+            return Ok(None);
+        }
+        let field =
+            |column| field_for(column, &self.planned.schema, self.options).unwrap_or_default();
+        Ok(Some(Origins::new(
+            self.path_field()?,
+            field(POSITION),
+            field(TEXT),
+        )))
     }
 
     /// Whether the stored rows may be in several partitions, which nothing in the import names.
@@ -191,6 +236,7 @@ impl Comparison<'_> {
         &self,
         compared: &Compared<'_>,
         cleared: &mut BTreeMap<String, u64>,
+        mut origins: Option<&mut Origins<'_>>,
     ) -> anyhow::Result<(Vec<(Key, Digest)>, Findings)> {
         let mut stored = Vec::new();
         // A dry run does not create the partition.
@@ -229,6 +275,9 @@ impl Comparison<'_> {
                 compared.count_values(&self.planned.cleared, &page.columns, page.rows, cleared)?;
             }
             let keys = keys_of(&page.columns[0])?;
+            if let Some(origins) = &mut origins {
+                origins.add_stored(&page.columns, &keys);
+            }
             let rows = keys
                 .into_iter()
                 .zip(compared.digests(&page.columns, page.rows)?);

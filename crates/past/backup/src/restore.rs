@@ -285,9 +285,9 @@ impl RestoreTarget {
     ) -> Result<CollectionMeta, Failure> {
         let meta = source.meta;
         let mut manifests = source.manifests.iter().flatten();
-        if manifests.any(|manifest| manifest.has_compressed_files()) {
+        if manifests.any(|manifest| manifest.has_updates()) {
             let level = self.catalog.snapshot().format_level();
-            level.check(NewFeature::CompressedSegmentFiles)?;
+            level.check(NewFeature::Updates)?;
         }
         // A generated key that already exists in the collection would overwrite its row.
         let generates_keys = meta.moment.is_none() && meta.schema.fields.iter().any(|f| f.auto_id);

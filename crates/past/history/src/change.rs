@@ -1,7 +1,10 @@
 //! What a record changes, whatever its kind, and whether a schema is new enough to apply it.
 
+use std::sync::Arc;
+
 use arrow_array::RecordBatch;
 use holdfast_meta::CollectionMeta;
+use holdfast_segment::Updates;
 use holdfast_storage::imported;
 use holdfast_types::{
     Code, CollectionId, Failure, FieldId, FileRole, Namespace, PartitionId, PkList, ShardId,
@@ -38,6 +41,8 @@ pub struct ShardChange<'r> {
     /// New rows. They replace older rows with their keys in all partitions, even if their own
     /// partition was dropped since.
     pub rows: Option<Rows<'r>>,
+    /// The keys of live rows in any partition, with new values for some of their fields.
+    pub updates: Option<&'r RecordBatch>,
 }
 
 /// Where the new rows of a change are stored.
@@ -62,6 +67,7 @@ impl<'r> Change<'r> {
                     partition: part.partition,
                     deletes: part.deletes.as_ref(),
                     rows: part.rows.as_ref().map(Rows::Logged),
+                    updates: part.updates.as_ref(),
                 });
                 (write.collection, parts.collect())
             }
@@ -71,6 +77,7 @@ impl<'r> Change<'r> {
                     partition: part.partition,
                     deletes: None,
                     rows: Some(Rows::Imported(part)),
+                    updates: None,
                 });
                 (import.collection, parts.collect())
             }
@@ -95,30 +102,32 @@ impl<'r> Change<'r> {
     /// import, only the vector fields are checked, because its record names no others.
     #[must_use]
     pub fn is_known_to(&self, meta: &CollectionMeta) -> bool {
-        self.parts.iter().all(|part| match part.rows {
-            None => true,
-            Some(Rows::Logged(rows)) => knows_rows(meta, part.partition, rows),
-            Some(Rows::Imported(import)) => {
-                // Damage is reported when the rows are read.
-                let segments = import.segments.iter().flat_map(imported::decode);
-                let files = segments.flat_map(|segment| segment.files);
-                let fields = files.filter_map(|file| {
-                    let FileRole::Vector(id) = file.role else {
-                        return None;
-                    };
-                    Some(id)
-                });
-                knows(meta, part.partition, fields)
-            }
-        })
+        let mut updates = self.parts.iter().filter_map(|part| part.updates);
+        updates.all(|it| knows_fields(meta, field_ids(it)))
+            && self.parts.iter().all(|part| match part.rows {
+                None => true,
+                Some(Rows::Logged(rows)) => knows_rows(meta, part.partition, rows),
+                Some(Rows::Imported(import)) => {
+                    // Damage is reported when the rows are read.
+                    let segments = import.segments.iter().flat_map(imported::decode);
+                    let files = segments.flat_map(|segment| segment.files);
+                    let fields = files.filter_map(|file| {
+                        let FileRole::Vector(id) = file.role else {
+                            return None;
+                        };
+                        Some(id)
+                    });
+                    meta.partition_by_id(part.partition).is_some() && knows_fields(meta, fields)
+                }
+            })
     }
 }
 
 impl ShardChange<'_> {
-    /// Whether this change has neither rows nor deletes.
+    /// Whether this change has no rows, deletes or updates.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.rows.is_none() && self.deletes.is_none()
+        self.rows.is_none() && self.deletes.is_none() && self.updates.is_none()
     }
 
     /// Returns the primary keys whose older rows this change deletes or replaces.
@@ -133,28 +142,48 @@ impl ShardChange<'_> {
         };
         Ok(self.deletes.cloned().into_iter().chain(replaced).collect())
     }
+
+    /// Like [`Self::keys`], with the keys of the updated rows.
+    ///
+    /// # Errors
+    /// As [`primary_keys`].
+    pub fn changed_keys(&self, primary: FieldId) -> Result<Vec<PkList>, Failure> {
+        let mut keys = self.keys(primary)?;
+        keys.extend(
+            self.updates
+                .map(|it| primary_keys(it, primary))
+                .transpose()?,
+        );
+        Ok(keys)
+    }
+
+    /// The updates in the form that segments take. `ts` is the timestamp of the change.
+    ///
+    /// # Errors
+    /// The record has no valid batch of updates.
+    pub fn updates_at(&self, ts: Timestamp) -> Result<Option<Arc<Updates>>, Failure> {
+        let updates = self.updates.map(|batch| Updates::logged(batch, ts));
+        Ok(updates.transpose()?.map(Arc::new))
+    }
 }
 
 /// Whether a collection has this partition, and has or once had every field of these rows. If not,
 /// `meta` may be older than the rows, and applying them with it would lose values.
 #[must_use]
 pub fn knows_rows(meta: &CollectionMeta, partition: PartitionId, rows: &RecordBatch) -> bool {
-    let fields = rows.schema_ref().fields().iter();
-    knows(
-        meta,
-        partition,
-        fields.filter_map(|it| columns::field_id(it)),
-    )
+    meta.partition_by_id(partition).is_some() && knows_fields(meta, field_ids(rows))
 }
 
-fn knows(
-    meta: &CollectionMeta,
-    partition: PartitionId,
-    mut fields: impl Iterator<Item = FieldId>,
-) -> bool {
+/// The fields of the columns of rows or updates.
+pub fn field_ids(batch: &RecordBatch) -> impl Iterator<Item = FieldId> {
+    let fields = batch.schema_ref().fields().iter();
+    fields.filter_map(|it| columns::field_id(it))
+}
+
+/// Whether a collection has or once had these fields.
+pub fn knows_fields(meta: &CollectionMeta, mut fields: impl Iterator<Item = FieldId>) -> bool {
     // Ids are never reused, so a lower one that the schema lacks is that of a dropped field.
-    meta.partition_by_id(partition).is_some()
-        && fields.all(|id| id < meta.next_field_id || meta.schema.field_by_id(id).is_some())
+    fields.all(|id| id < meta.next_field_id || meta.schema.field_by_id(id).is_some())
 }
 
 /// The primary keys of rows.

@@ -9,7 +9,7 @@ use holdfast_runtime::CpuPool;
 use holdfast_scan::{check_intact, open_any_size};
 use holdfast_segment::SealedSegment;
 use holdfast_storage::{SegmentEntry, Store, imported};
-use holdfast_types::{Failure, FieldId, FileRole, RowIdx};
+use holdfast_types::{Failure, FieldId, FileRole, RowIdx, Timestamp};
 
 /// An open segment of an import.
 #[derive(Clone)]
@@ -45,7 +45,7 @@ impl ImportedSegment {
     /// A file is damaged, or was lost while it was read.
     pub fn rows(&self, first: usize, count: usize) -> Result<RecordBatch, Failure> {
         let rows: Vec<RowIdx> = (0..).skip(first).take(count).map(RowIdx).collect();
-        let batch = self.segment.fetch(&rows, &self.fields)?;
+        let batch = self.segment.fetch(&rows, &self.fields, Timestamp::MAX)?;
         check_intact(&self.segment)?;
         Ok(batch)
     }

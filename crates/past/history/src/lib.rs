@@ -20,10 +20,12 @@ mod imported;
 mod reader;
 mod replay;
 mod segments;
+mod updatable;
 
-pub use change::{Change, Rows, ShardChange, knows_rows, primary_keys};
+pub use change::{Change, Rows, ShardChange, field_ids, knows_fields, knows_rows, primary_keys};
 pub use decoder::{Decoded, Decoder};
 pub use imported::{ImportedSegment, imported_rows};
 pub use reader::{Reader, parked_records};
 pub use replay::{LogContents, Replay};
 pub use segments::{SEGMENT_COPIES, SegmentSink, SegmentWriter, StoredSegments};
+pub use updatable::takes_updates;

@@ -113,7 +113,7 @@ impl SegmentWriter<'_> {
                     pk_max: stats.pk_max,
                     times: stats.times,
                 };
-                let entry = SegmentEntry {
+                let mut entry = SegmentEntry {
                     id,
                     partition,
                     mixed: Vec::new(),
@@ -133,8 +133,10 @@ impl SegmentWriter<'_> {
                     retired_at: None,
                     sector: Sector::ROOT,
                     first_delete: None,
+                    updates: None,
                     fields: fields.clone(),
                 };
+                holdfast_scan::note_updates(&mut entry, stats.updates.as_ref());
                 stored.entries.push(entry.in_partitions(partitions));
             }
         }

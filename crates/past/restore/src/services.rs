@@ -73,6 +73,7 @@ impl Services {
                 self.window.write_bases(shutdown),
                 stop.run_until_cancelled(self.backups.serve_moments()),
                 stop.run_until_cancelled(self.window.watch_times()),
+                stop.run_until_cancelled(self.window.expire_followers()),
             );
         })
     }

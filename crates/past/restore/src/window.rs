@@ -25,7 +25,10 @@
 //! | `events`    | what happened to a collection, and when                         |
 //! | `deletes`   | the keys of one delete, and what became of them                 |
 //! | `definitions` | the definitions that a collection had, for the change stream  |
+//! | `updated_rows` | the whole rows after updates, for the change stream          |
+//! | `channel_rows` | the rows of a channel, kept up to date from its log          |
 
+mod channel_rows;
 mod definitions;
 mod deletes;
 mod dropped;
@@ -46,6 +49,7 @@ mod retention;
 mod states;
 mod times;
 mod trimmed;
+mod updated_rows;
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -117,6 +121,7 @@ pub struct Window {
     /// base lacks them.
     completed: tokio::sync::Mutex<BTreeSet<Entry>>,
     watch: Mutex<Watch>,
+    followers: updated_rows::Followers,
     trimmed: Mutex<Trimmed>,
     was_trimmed: tokio::sync::Notify,
 }
@@ -137,6 +142,7 @@ impl Window {
             channels: parts.channels.clone(),
             pinning: Arc::clone(&shared.pinning),
             exports: Arc::clone(&shared.exports),
+            followers: updated_rows::Followers::default(),
             history: History::new(Arc::clone(&parts.manifests)),
             written: tokio::sync::Mutex::default(),
             changing: Mutex::default(),

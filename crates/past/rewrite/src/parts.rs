@@ -141,6 +141,7 @@ fn divide(
             partition,
             rows: Some(encode_rows(rows, numbers)?),
             deletes: None,
+            updates: None,
         });
     }
     Ok(parts)

@@ -35,25 +35,30 @@ pub enum FormatLevel {
     V4 = 4,
     /// What release 0.6.0 reads.
     V5 = 5,
-    /// What this release adds.
+    /// What release 0.7.0 reads.
     V6 = 6,
+    /// What this release adds.
+    V7 = 7,
 }
 
 impl FormatLevel {
     /// The highest level that this release knows. New stores have it.
-    pub const NEWEST: Self = Self::V6;
+    pub const NEWEST: Self = Self::V7;
     /// The only other level that this release writes. A store below it is raised before any role starts.
-    pub const PREVIOUS: Self = Self::V5;
+    pub const PREVIOUS: Self = Self::V6;
 
     /// All levels that this release knows, the lowest first.
-    const ALL: [Self; 6] = [Self::V1, Self::V2, Self::V3, Self::V4, Self::V5, Self::V6];
-    /// The features that need the newest level, as `holdfast upgrade status` lists them.
-    pub const NEW_FEATURES: [NewFeature; 4] = [
-        NewFeature::MultilingualTokenizer,
-        NewFeature::RoundedVectors,
-        NewFeature::CompressedSegmentFiles,
-        NewFeature::CompressedArchiveFiles,
+    const ALL: [Self; 7] = [
+        Self::V1,
+        Self::V2,
+        Self::V3,
+        Self::V4,
+        Self::V5,
+        Self::V6,
+        Self::V7,
     ];
+    /// The features that need the newest level, as `holdfast upgrade status` lists them.
+    pub const NEW_FEATURES: [NewFeature; 1] = [NewFeature::Updates];
 
     /// Checks that a store at this level may have a feature.
     ///

@@ -14,7 +14,8 @@ use prost::Message;
 
 use crate::{
     Bounds, DeleteLogEntry, Digest, FileEntry, IndexEntry, Manifest, ObjectInfo, ObjectPath,
-    Previous, SegmentEntry, StoredBounds, envelope, parked::ParkedEntry, paths::ObjectName,
+    Previous, SegmentEntry, StoredBounds, UpdateSummary, envelope, parked::ParkedEntry,
+    paths::ObjectName,
 };
 
 const MANIFEST_MAGIC: [u8; 4] = *b"HFMN";
@@ -34,6 +35,8 @@ const ENCRYPTED_VERSION: u32 = 5;
 const PLACED_VERSION: u32 = 6;
 /// The version of a manifest that [has compressed files](Manifest::has_compressed_files).
 const COMPRESSED_VERSION: u32 = 7;
+/// The version of a manifest that [has updates](Manifest::has_updates).
+const UPDATED_VERSION: u32 = 8;
 
 /// Which manifest of a shard is the newest.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,6 +51,7 @@ pub(crate) struct Pointer {
 pub fn encode_manifest(manifest: &Manifest) -> Bytes {
     let message = manifest_to_wire(manifest).encode_to_vec();
     let version = match manifest.ancestors().is_empty() {
+        _ if manifest.has_updates() => UPDATED_VERSION,
         _ if manifest.has_compressed_files() => COMPRESSED_VERSION,
         _ if manifest.has_placed_segments() => PLACED_VERSION,
         _ if manifest.is_encrypted() || !manifest.parked.is_empty() => ENCRYPTED_VERSION,
@@ -65,8 +69,8 @@ pub fn encode_manifest(manifest: &Manifest) -> Bytes {
 /// A message that says what is wrong.
 pub fn decode_manifest(bytes: &Bytes) -> Result<Manifest, String> {
     let version = match envelope::claimed_version(bytes) {
-        Some(version @ FORMAT_VERSION..=PLACED_VERSION) => version,
-        _ => COMPRESSED_VERSION,
+        Some(version @ FORMAT_VERSION..=COMPRESSED_VERSION) => version,
+        _ => UPDATED_VERSION,
     };
     let payload = envelope::open(MANIFEST_MAGIC, version, bytes)?;
     let message = wire::Manifest::decode(payload).map_err(|e| e.to_string())?;
@@ -237,6 +241,7 @@ pub(crate) fn segment_to_wire(segment: &SegmentEntry) -> wire::Segment {
         clustering_run,
         sector,
         first_delete,
+        updates,
         fields,
         retired_at,
         created,
@@ -275,6 +280,11 @@ pub(crate) fn segment_to_wire(segment: &SegmentEntry) -> wire::Segment {
         clustering_run: clustering_run.map(|id| id.0),
         sector: (*sector != Sector::ROOT).then(|| sector.number()),
         first_delete: first_delete.map(|ts| ts.0),
+        updates: updates.map(|UpdateSummary { count, first, last }| wire::UpdateSummary {
+            count,
+            first: first.0,
+            last: last.0,
+        }),
         fields: fields.iter().map(|id| id.0).collect(),
         retired_at: retired_at.map(|ts| ts.0),
         times,
@@ -301,6 +311,7 @@ pub(crate) fn segment_from_wire(message: wire::Segment) -> Result<SegmentEntry, 
         clustering_run,
         sector,
         first_delete,
+        updates,
         fields,
         retired_at,
         times,
@@ -343,6 +354,11 @@ pub(crate) fn segment_from_wire(message: wire::Segment) -> Result<SegmentEntry, 
             .map_or(Some(Sector::ROOT), Sector::from_number)
             .ok_or("the sector of a segment is invalid")?,
         first_delete: first_delete.map(Timestamp),
+        updates: updates.map(|wire::UpdateSummary { count, first, last }| UpdateSummary {
+            count,
+            first: Timestamp(first),
+            last: Timestamp(last),
+        }),
         fields: fields.into_iter().map(FieldId).collect(),
         retired_at: retired_at.map(Timestamp),
         created: Timestamp(created),
@@ -402,6 +418,7 @@ fn file_to_wire(file: &FileEntry, saved_bytes: &[(FileRole, u64)]) -> wire::File
             FileRole::Vector(field) => Role::Vector(field.0),
             FileRole::Keys => Role::Keys(wire::Unit {}),
             FileRole::Deletes => Role::Deletes(wire::Unit {}),
+            FileRole::Updates => Role::Updates(wire::Unit {}),
             FileRole::Namespaces => Role::Namespaces(wire::Unit {}),
             FileRole::Centroids => Role::Centroids(wire::Unit {}),
         }),
@@ -423,6 +440,7 @@ fn file_from_wire(message: wire::File) -> Result<FileEntry, String> {
             Role::Vector(field) => FileRole::Vector(FieldId(field)),
             Role::Keys(wire::Unit {}) => FileRole::Keys,
             Role::Deletes(wire::Unit {}) => FileRole::Deletes,
+            Role::Updates(wire::Unit {}) => FileRole::Updates,
             Role::Namespaces(wire::Unit {}) => FileRole::Namespaces,
             Role::Centroids(wire::Unit {}) => FileRole::Centroids,
         },
@@ -488,6 +506,7 @@ fn delete_log_to_wire(entry: &DeleteLogEntry) -> wire::DeleteLog {
         min_ts,
         max_ts,
         count,
+        updates,
     } = entry;
     wire::DeleteLog {
         object: Some(object_to_wire(object)),
@@ -496,6 +515,7 @@ fn delete_log_to_wire(entry: &DeleteLogEntry) -> wire::DeleteLog {
         min_ts: min_ts.0,
         max_ts: max_ts.0,
         count: *count,
+        updates: *updates,
     }
 }
 
@@ -507,6 +527,7 @@ fn delete_log_from_wire(message: wire::DeleteLog) -> Result<DeleteLogEntry, Stri
         min_ts,
         max_ts,
         count,
+        updates,
     } = message;
     Ok(DeleteLogEntry {
         object: object_from_wire(object)?,
@@ -515,6 +536,7 @@ fn delete_log_from_wire(message: wire::DeleteLog) -> Result<DeleteLogEntry, Stri
         min_ts: Timestamp(min_ts),
         max_ts: Timestamp(max_ts),
         count,
+        updates,
     })
 }
 

@@ -1,4 +1,5 @@
-//! The deletes of a range of the log, as an object: which keys were deleted, and when.
+//! The deletes of a range of the log, as an object: which keys were deleted, and when. It also carries
+//! the updates of that range, which `holdfast-segment` encodes.
 //!
 //! ```text
 //! offset      size    field (after the envelope with magic "HFDL")
@@ -10,15 +11,21 @@
 //! of the first key
 //! 16+16n      rest    VarChar: the keys, UTF-8, without separators
 //! ```
-//! All numbers are little-endian. Deletes are in log order.
+//! All numbers are little-endian. Deletes are in log order. A log with updates has version 2: its
+//! payload begins with their length in bytes, a u64, and the updates. The fields above follow.
 
-use bytes::{BufMut, Bytes};
+use bytes::{Buf, BufMut, Bytes};
 use holdfast_types::{Epoch, Lsn, PkList, ShardId, Timestamp};
 
-use crate::{DeleteLogEntry, ObjectPath, StorageError, Store, envelope, paths, store::blocking};
+use crate::{
+    DeleteLogEntry, ObjectPath, StorageError, Store, UpdateSummary, envelope, paths,
+    store::blocking,
+};
 
 const MAGIC: [u8; 4] = *b"HFDL";
 const FORMAT_VERSION: u32 = 1;
+/// The version of a log with updates.
+const UPDATES_VERSION: u32 = 2;
 const INT: u8 = 1;
 const STR: u8 = 2;
 const FIXED_BYTES: usize = 16;
@@ -28,6 +35,7 @@ const FIXED_BYTES: usize = 16;
 pub struct DeleteLog {
     keys: PkList,
     timestamps: Vec<Timestamp>,
+    updates: Bytes,
 }
 
 impl DeleteLog {
@@ -38,7 +46,17 @@ impl DeleteLog {
     #[must_use]
     pub fn new(keys: PkList, timestamps: Vec<Timestamp>) -> Self {
         assert_eq!(keys.len(), timestamps.len(), "one timestamp per key");
-        Self { keys, timestamps }
+        Self {
+            keys,
+            timestamps,
+            updates: Bytes::new(),
+        }
+    }
+
+    /// The encoded updates. Empty if there are none.
+    #[must_use]
+    pub fn updates(&self) -> &Bytes {
+        &self.updates
     }
 
     /// The keys.
@@ -79,8 +97,19 @@ impl DeleteLog {
 /// Encodes a delete log as an object.
 #[must_use]
 pub fn encode(log: &DeleteLog) -> Bytes {
-    let DeleteLog { keys, timestamps } = log;
-    let mut out = Vec::with_capacity(FIXED_BYTES + 16 * timestamps.len());
+    let DeleteLog {
+        keys,
+        timestamps,
+        updates,
+    } = log;
+    let mut out = Vec::with_capacity(8 + updates.len() + FIXED_BYTES + 16 * timestamps.len());
+    let version = if updates.is_empty() {
+        FORMAT_VERSION
+    } else {
+        out.put_u64_le(updates.len() as u64);
+        out.put_slice(updates);
+        UPDATES_VERSION
+    };
     out.put_u8(match keys {
         PkList::Int(_) => INT,
         PkList::Str(_) => STR,
@@ -101,7 +130,7 @@ pub fn encode(log: &DeleteLog) -> Bytes {
             keys.iter().for_each(|key| out.put_slice(key.as_bytes()));
         }
     }
-    envelope::seal(MAGIC, FORMAT_VERSION, &out)
+    envelope::seal(MAGIC, version, &out)
 }
 
 /// Decodes a delete log from an object. Checks every byte.
@@ -109,10 +138,26 @@ pub fn encode(log: &DeleteLog) -> Bytes {
 /// # Errors
 /// [`StorageError::Damaged`], with the object's name and the offset in its payload.
 pub fn decode(path: &ObjectPath, bytes: &Bytes) -> Result<DeleteLog, StorageError> {
-    let payload = envelope::open(MAGIC, FORMAT_VERSION, bytes);
-    payload
-        .and_then(|payload| parse(&payload))
-        .map_err(|problem| StorageError::damaged(path, problem))
+    let log = match envelope::claimed_version(bytes) {
+        Some(FORMAT_VERSION) => {
+            envelope::open(MAGIC, FORMAT_VERSION, bytes).and_then(|it| parse(&it))
+        }
+        _ => envelope::open(MAGIC, UPDATES_VERSION, bytes).and_then(parse_with_updates),
+    };
+    log.map_err(|problem| StorageError::damaged(path, problem))
+}
+
+fn parse_with_updates(mut payload: Bytes) -> Result<DeleteLog, String> {
+    let length = payload
+        .try_get_u64_le()
+        .ok()
+        .and_then(|it| usize::try_from(it).ok());
+    let length = length.filter(|length| (1..=payload.len()).contains(length));
+    let updates = payload.split_to(length.ok_or("the updates do not fit into the payload")?);
+    Ok(DeleteLog {
+        updates,
+        ..parse(&payload)?
+    })
 }
 
 fn parse(payload: &[u8]) -> Result<DeleteLog, String> {
@@ -140,7 +185,7 @@ fn parse(payload: &[u8]) -> Result<DeleteLog, String> {
         STR => PkList::Str(texts(numbers(second), text)?),
         other => return Err(format!("kind of keys at offset 0 is {other}")),
     };
-    Ok(DeleteLog { keys, timestamps })
+    Ok(DeleteLog::new(keys, timestamps))
 }
 
 fn numbers(bytes: &[u8]) -> impl ExactSizeIterator<Item = u64> + '_ {
@@ -181,17 +226,21 @@ pub struct DeleteLogRange {
     pub attempt: u32,
 }
 
-/// Stores the delete log as an object. Stores nothing if it is empty.
+/// Stores deletes and encoded updates as an object. Stores nothing if there are neither.
 ///
 /// # Errors
 /// As [`Store::put`].
 pub async fn write(
     store: &Store,
     covered: DeleteLogRange,
-    log: &DeleteLog,
+    mut log: DeleteLog,
+    updates: Option<(Bytes, UpdateSummary)>,
 ) -> Result<Option<DeleteLogEntry>, StorageError> {
-    let (Some(min_ts), Some(max_ts)) = (log.timestamps.iter().min(), log.timestamps.iter().max())
-    else {
+    let (updates, summary) = updates.unzip();
+    log.updates = updates.unwrap_or_default();
+    let of_updates = summary.into_iter().flat_map(|it| [it.first, it.last]);
+    let timestamps = log.timestamps.iter().copied().chain(of_updates);
+    let Some((min_ts, max_ts)) = timestamps.clone().min().zip(timestamps.max()) else {
         return Ok(None);
     };
     let DeleteLogRange {
@@ -203,12 +252,13 @@ pub async fn write(
     } = covered;
     let path = paths::delete_log(shard, first, last, epoch, attempt);
     Ok(Some(DeleteLogEntry {
-        object: store.put(&path, encode(log)).await?,
+        object: store.put(&path, encode(&log)).await?,
         first_lsn: first,
         last_lsn: last,
-        min_ts: *min_ts,
-        max_ts: *max_ts,
+        min_ts,
+        max_ts,
         count: log.len() as u64,
+        updates: summary.map_or(0, |it| it.count),
     }))
 }
 

@@ -90,6 +90,7 @@ pub use error::StorageError;
 pub use local_folder::{LocalFolder, leftovers::sweep_staged_files};
 pub use manifest::{
     Bounds, DeleteLogEntry, FileEntry, IndexEntry, Manifest, Previous, SegmentEntry, StoredBounds,
+    UpdateSummary,
 };
 pub use manifests::{CommitError, ManifestEvent, Manifests, NextManifest};
 pub use map::{Prefetcher, copied_file_bytes, is_any_damaged, is_damaged};

@@ -31,7 +31,7 @@ pub struct Manifest {
     pub covers_ts: Timestamp,
     /// The segments. Ids are unique.
     pub segments: Vec<SegmentEntry>,
-    /// Deletes of rows in earlier segments, in log order.
+    /// Deletes and updates of rows in earlier segments, in log order.
     pub delete_logs: Vec<DeleteLogEntry>,
     /// Records after `covers_lsn` that the log may not have any more, in log order.
     pub parked: Vec<ParkedEntry>,
@@ -79,13 +79,14 @@ pub struct SegmentEntry {
     pub max_ts: Timestamp,
     /// The ranges of the segment's primary keys and `Timestamptz` values.
     pub bounds: StoredBounds,
-    /// Every delete up to this position is in the segment's own delete file.
+    /// Every delete and update up to this position is in the segment's own files.
     pub deletes_lsn: Lsn,
     /// Number of rows deleted at `deletes_lsn`.
     pub deleted_rows: u64,
     /// The fields whose values the files have. Empty if that is not known.
     pub fields: Vec<FieldId>,
-    /// The files.
+    /// The files. A segment that was rewritten only for its updates keeps the vectors and most indexes
+    /// under its former id.
     pub files: Vec<FileEntry>,
     /// The indexes built so far.
     pub indexes: Vec<IndexEntry>,
@@ -99,12 +100,25 @@ pub struct SegmentEntry {
     pub sector: Sector,
     /// No dead row of the segment was deleted before this. `None` if it has none, or that is not known.
     pub first_delete: Option<Timestamp>,
+    /// What the segment's Updates file has, if there is one.
+    pub updates: Option<UpdateSummary>,
     /// When the segment was written.
     pub created: Timestamp,
     /// Set if a merge has moved the segment's live rows away: the timestamp at which the last of
     /// its dead rows was deleted. Only reads before it need the segment. The files may still be
     /// named after the segment's former id.
     pub retired_at: Option<Timestamp>,
+}
+
+/// How many values some updates change, and when.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct UpdateSummary {
+    /// The number of values.
+    pub count: u64,
+    /// The timestamp of the first update.
+    pub first: Timestamp,
+    /// The timestamp of the last update.
+    pub last: Timestamp,
 }
 
 /// One file of a segment.
@@ -131,7 +145,7 @@ pub struct IndexEntry {
     pub object: ObjectInfo,
 }
 
-/// One delete log: the deletes of a range of the log.
+/// One delete log: the deletes and updates of a range of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeleteLogEntry {
     /// The delete log's object. The format is in [`crate::delete_log`].
@@ -140,12 +154,14 @@ pub struct DeleteLogEntry {
     pub first_lsn: Lsn,
     /// Last log position covered.
     pub last_lsn: Lsn,
-    /// Smallest timestamp of a delete.
+    /// Smallest timestamp of a delete or an update.
     pub min_ts: Timestamp,
-    /// Largest timestamp of a delete.
+    /// Largest timestamp of a delete or an update.
     pub max_ts: Timestamp,
     /// Number of deletes.
     pub count: u64,
+    /// Number of updated values.
+    pub updates: u64,
 }
 
 impl Manifest {
@@ -248,6 +264,13 @@ impl Manifest {
     #[must_use]
     pub fn has_compressed_files(&self) -> bool {
         self.segments.iter().any(|it| !it.saved_bytes.is_empty())
+    }
+
+    /// Whether a segment or a delete log has updates.
+    #[must_use]
+    pub fn has_updates(&self) -> bool {
+        self.segments.iter().any(|it| it.updates.is_some())
+            || self.delete_logs.iter().any(|it| it.updates > 0)
     }
 
     /// Whether the manifest names an encrypted object.
@@ -376,11 +399,16 @@ impl SegmentEntry {
     /// Replaces the segment's Deletes file by `object`, which marks `deleted_rows` rows. The first
     /// delete is unknown afterwards.
     pub fn set_deletes(&mut self, object: ObjectInfo, deleted_rows: u64) {
-        let role = FileRole::Deletes;
-        self.files.retain(|file| file.role != role);
-        self.files.push(FileEntry { role, object });
+        self.set_file(FileRole::Deletes, Some(object));
         self.deleted_rows = deleted_rows;
         self.first_delete = None;
+    }
+
+    /// Adds, replaces or removes the file with this role.
+    pub fn set_file(&mut self, role: FileRole, object: Option<ObjectInfo>) {
+        self.files.retain(|file| file.role != role);
+        self.files
+            .extend(object.map(|object| FileEntry { role, object }));
         self.bytes = self.files.iter().map(|file| file.object.size).sum();
     }
 

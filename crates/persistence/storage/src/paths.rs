@@ -384,6 +384,7 @@ mod tests {
             any::<i64>().prop_map(|f| FileRole::Vector(FieldId(f))),
             Just(FileRole::Keys),
             Just(FileRole::Deletes),
+            Just(FileRole::Updates),
         ]
     }
 

@@ -301,6 +301,7 @@ mod tests {
                 parts: 1,
                 retires_sources: false,
                 division: None,
+                only_folds_updates: false,
             },
             partition: PartitionId(3),
         }

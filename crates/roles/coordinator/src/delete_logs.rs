@@ -1,5 +1,5 @@
 //! Has a worker fold a shard's delete logs into its segments when the logs are many or old, the
-//! shard is churning, or a client compacts it. Only folding shows which segments have lost rows.
+//! shard has many changes, or a client compacts it. Only folding shows which segments they concern.
 //!
 //! The merge loop folds only while the shard has no running merge, because a merge is abandoned if
 //! the deletes of its sources are folded meanwhile.
@@ -72,8 +72,10 @@ impl CoordinatorService {
             *known = last.max(*known);
         }
         let is_merging = self.compactions.lock().is_merging(shard);
+        let is_changing =
+            churn.is_some() || merge_plans::updates::are_many_in_logs(manifest, droppable);
         // Churn alone does not hold up small merges while a large one runs.
-        let is_due = merge_plans::needs_folding(manifest, old) || (churn.is_some() && !is_merging);
+        let is_due = merge_plans::needs_folding(manifest, old) || (is_changing && !is_merging);
         let is_requested = !is_merging
             && self.requested_folds.lock().remove(&shard)
             && !manifest.delete_logs.is_empty();
@@ -96,6 +98,7 @@ impl CoordinatorService {
                 parts: 1,
                 retires_sources: false,
                 division: None,
+                only_folds_updates: false,
             };
             let failure = match self.parts.worker.compact(job).await {
                 Ok(compacted) if compacted.outcome == JobOutcome::Done => {

@@ -1,5 +1,5 @@
 //! Makes sure that dead and expired rows leave their segments, however few they are, and so do the
-//! values of dropped fields.
+//! values of dropped fields, and those that updates have overwritten.
 //!
 //! | module    | what it knows                                |
 //! |-----------|----------------------------------------------|
@@ -22,7 +22,10 @@ use holdfast_node_api::worker::CompactionJob;
 use holdfast_storage::{Manifest, SegmentEntry};
 use holdfast_types::{FieldId, SegmentId, ShardId, Timestamp};
 
-use crate::{CoordinatorService, Options, merge_plans::Limits};
+use crate::{
+    CoordinatorService, Options,
+    merge_plans::{Limits, updates},
+};
 
 /// The default of [`Options::erase_few_after`] where erasure is deferred.
 const FEW_AFTER: Duration = Duration::from_secs(30 * 24 * 3_600);
@@ -57,11 +60,19 @@ impl CoordinatorService {
             return Vec::new();
         }
         let dropped = Vec::from_iter(meta.dropped_fields());
-        let due = manifest.segments.iter().filter(|entry| {
-            !busy.contains(&entry.id) && deadlines.is_due(entry, &dropped, limits, ago)
+        let droppable = limits.drop_deleted_before;
+        let idle = manifest
+            .segments
+            .iter()
+            .filter(|entry| !busy.contains(&entry.id));
+        let jobs = idle.filter_map(|entry| {
+            if deadlines.is_due(entry, &dropped, limits, ago) {
+                return Some(rewrite(manifest.shard, entry, limits));
+            }
+            let is_due = deadlines.are_updates_due(entry, droppable, ago);
+            is_due.then(|| updates::fold(manifest.shard, entry, droppable))
         });
-        due.map(|entry| rewrite(manifest.shard, entry, limits))
-            .collect()
+        jobs.collect()
     }
 
     fn deadlines(&self, meta: &CollectionMeta) -> Deadlines {
@@ -116,6 +127,19 @@ impl Deadlines {
         (has_dead && since <= ago(self.of(entry, entry.deleted_rows)))
             || (is_outdated && entry.created <= ago(self.usual))
     }
+
+    /// Whether a segment has values that were overwritten so long ago that they must go now.
+    fn are_updates_due(
+        self,
+        entry: &SegmentEntry,
+        droppable: Timestamp,
+        ago: impl Fn(Duration) -> Timestamp,
+    ) -> bool {
+        let deadline = |count| ago(self.of(entry, count)).min(droppable);
+        entry
+            .updates
+            .is_some_and(|it| it.first <= deadline(it.count))
+    }
 }
 
 fn has_expired_rows(entry: &SegmentEntry, limits: Limits) -> bool {
@@ -139,5 +163,6 @@ fn rewrite(shard: ShardId, entry: &SegmentEntry, limits: Limits) -> CompactionJo
         parts: 1,
         retires_sources: false,
         division: None,
+        only_folds_updates: false,
     }
 }

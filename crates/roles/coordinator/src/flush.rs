@@ -3,10 +3,11 @@
 use holdfast_node_api::coordinator::{
     CollectionName, FlushReport, PartitionBytes, Statistics, StoredSegment,
 };
+use holdfast_node_api::worker::CompactionJob;
 use holdfast_restore::STORE_WAIT;
 use holdfast_types::{Failure, PartitionId, Timestamp};
 
-use crate::{CoordinatorService, partitions::partition_not_found};
+use crate::{CoordinatorService, functions, partitions::partition_not_found};
 
 impl CoordinatorService {
     pub(crate) async fn flush(&self, name: &CollectionName) -> Result<FlushReport, Failure> {
@@ -26,6 +27,34 @@ impl CoordinatorService {
             all_segments: all.map(|s| s.id.0).collect(),
             ts: flushed.ts.0,
         })
+    }
+
+    /// Flushes a collection before a merge that drops expired rows or computes the output of a function,
+    /// once for each definition. The log may have updates of the fields that decide about those, from
+    /// before they did.
+    pub(crate) async fn flush_earlier_updates(&self, job: &CompactionJob) -> Result<(), Failure> {
+        let snapshot = self.parts.catalog.snapshot();
+        let Some(meta) = snapshot.collection(job.shard.collection) else {
+            return Ok(());
+        };
+        let known = self.flushed_definitions.lock().get(&meta.id).copied();
+        if known.unwrap_or(meta.created) >= meta.updated {
+            return Ok(());
+        }
+        let outputs = functions::outputs(&meta.schema);
+        let manifest = self.parts.manifests.current(job.shard).await?;
+        let mut sources = job
+            .sources
+            .iter()
+            .filter_map(|id| manifest.as_ref()?.segment(*id));
+        if job.expired_before.is_some() || sources.any(|entry| functions::lacks(entry, &outputs)) {
+            let flushing = self.parts.streams.flush(meta.id.into());
+            self.parts.store.unless_down(STORE_WAIT, flushing).await?;
+            let mut flushed = self.flushed_definitions.lock();
+            flushed.retain(|id, _| snapshot.collection(*id).is_some());
+            flushed.insert(meta.id, meta.updated);
+        }
+        Ok(())
     }
 
     pub(crate) async fn stored_segments(

@@ -11,6 +11,7 @@
 //!
 //! [`large`] merges the segments that are not small. [`mixed`] decides which partitions of a
 //! partition key are merged together. [`sectors`] divides rows by partition, namespace or vector.
+//! [`updates`] folds updated values into the columns.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -24,6 +25,7 @@ use crate::{Options, functions};
 pub(crate) mod large;
 pub(crate) mod mixed;
 pub(crate) mod sectors;
+pub(crate) mod updates;
 
 /// Maximum segments of one merge, because each is held open.
 const SOURCES_MAX: usize = 256;
@@ -138,6 +140,7 @@ pub(crate) fn plan(
         parts: 1,
         retires_sources: limits.is_churning,
         division: None,
+        only_folds_updates: false,
     };
     let mut jobs = Vec::new();
     let many_pending_deletes = has_many_pending_deletes(manifest, options, mode, limits);
@@ -380,6 +383,7 @@ fn is_unfinished(
 ) -> bool {
     entry.level == 0
         || entry.deleted_rows > 0
+        || entry.updates.is_some()
         || has_pending_deletes(entry, manifest)
         || limits.expired_tenths(entry).is_some()
         || is_expired(entry, options, limits)
@@ -395,6 +399,9 @@ fn has_many_dead_rows(entry: &SegmentEntry, options: &Options, limits: Limits) -
 
 /// Whether too many rows have expired. Assumes that their timestamps are spread evenly.
 fn is_expired(entry: &SegmentEntry, options: &Options, limits: Limits) -> bool {
+    if updates::hide_expiry(entry, limits.drop_deleted_before) {
+        return false;
+    }
     if let Some(tenths) = limits.expired_tenths(entry) {
         return fraction(tenths as u64, 10) >= options.dead_fraction_max;
     }

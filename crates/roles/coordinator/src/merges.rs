@@ -319,6 +319,13 @@ impl CoordinatorService {
                     .flat_map(|m| self.erasures(meta, m, limits, &busy)),
             );
         }
+        busy.extend(jobs.iter().flat_map(|job| &job.sources));
+        let (droppable, budget) = (limits.drop_deleted_before, self.parts.budget.total());
+        for manifest in manifests {
+            jobs.extend(merge_plans::updates::plan(
+                manifest, droppable, budget, &busy,
+            ));
+        }
         placed(meta, manifests, jobs)
     }
 
@@ -482,7 +489,10 @@ impl CoordinatorService {
     /// Runs a merge. If it failed, returns how long to wait before the next one.
     async fn merge(&self, merge: QueuedMerge) -> Option<Duration> {
         let job = &merge.job;
-        let outcome = self.parts.worker.compact(job.clone()).await;
+        let outcome = match Box::pin(self.flush_earlier_updates(job)).await {
+            Ok(()) => self.parts.worker.compact(job.clone()).await,
+            Err(failure) => Err(failure),
+        };
         let now = self.parts.clock.monotonic();
         match outcome {
             Ok(Compacted {

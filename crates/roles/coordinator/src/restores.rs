@@ -10,7 +10,7 @@ use holdfast_meta::{CollectionMeta, LoadSpec};
 use holdfast_node_api::coordinator::{
     CollectionName, CopiesReport, DefinitionsReply, DefinitionsRequest, InspectCopiesRequest,
     KeyUsageReport, OpenMomentRequest, PurgeHistoryRequest, ScrubReport, ScrubRequest,
-    TrimHistoryRequest, TrimmedHistory,
+    TrimHistoryRequest, TrimmedHistory, UpdatedRowsReply, UpdatedRowsRequest,
 };
 use holdfast_node_api::stream_node::{CountShardRequest, ShardRows, count_shards};
 use holdfast_proto::backup::{BackupJob, BackupTask};
@@ -114,6 +114,13 @@ impl CoordinatorService {
         request: &DefinitionsRequest,
     ) -> Result<DefinitionsReply, Failure> {
         self.restore.window.definitions(request).await
+    }
+
+    pub(crate) async fn updated_rows(
+        &self,
+        request: &UpdatedRowsRequest,
+    ) -> Result<UpdatedRowsReply, Failure> {
+        Box::pin(self.restore.window.updated_rows(request)).await
     }
 }
 

@@ -93,6 +93,8 @@ pub struct CoordinatorService {
     pub(crate) index_backlogs: Mutex<HashMap<CollectionId, Backlog>>,
     /// For collections that lose rows quickly, the timestamp of the last delete that was folded.
     pub(crate) churn: Mutex<HashMap<CollectionId, Timestamp>>,
+    /// The time of the definition after which each collection was [flushed](Self::flush_earlier_updates).
+    pub(crate) flushed_definitions: Mutex<HashMap<CollectionId, Timestamp>>,
     /// Backups, restores and the recovery window.
     pub restore: holdfast_restore::Services,
 }
@@ -135,6 +137,7 @@ impl CoordinatorService {
             searched: Mutex::default(),
             index_backlogs: Mutex::default(),
             churn: Mutex::default(),
+            flushed_definitions: Mutex::default(),
             parts,
             options,
         });

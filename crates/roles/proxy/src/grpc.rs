@@ -48,6 +48,8 @@ calls! {
             is Write, about collection, needs Insert;
         Upsert upsert(UpsertRequest) -> MutationResult = write::upsert::upsert,
             is Write, about collection, needs Upsert;
+        Update update(UpdateRequest) -> MutationResult = write::update::update,
+            is Write, about collection, needs Upsert;
         Delete delete(DeleteRequest) -> MutationResult = write::delete::delete,
             is Write, about collection, needs Delete;
 

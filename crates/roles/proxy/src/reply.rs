@@ -45,7 +45,12 @@ impl<T: Any> From<T> for Reply<T> {
     fn from(message: T) -> Self {
         let written = (&message as &dyn Any).downcast_ref::<MutationResult>();
         // An upsert reports its rows in all three counters.
-        let rows = written.map_or(0, |it| it.insert_cnt.max(it.upsert_cnt).max(it.delete_cnt));
+        let rows = written.map_or(0, |it| {
+            it.insert_cnt
+                .max(it.upsert_cnt)
+                .max(it.delete_cnt)
+                .max(it.changed_cnt)
+        });
         Self {
             rows: rows.unsigned_abs(),
             message,

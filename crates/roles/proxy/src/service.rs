@@ -20,7 +20,7 @@ use holdfast_meta::{Catalog, CatalogSnapshot};
 use holdfast_models::ModelServers;
 use holdfast_node_api::{Coordinator, QueryNode, StreamNode, replica::Replicas};
 use holdfast_row_files::Files;
-use holdfast_runtime::{Clock, CpuPool, MemoryBudget, Reloadable};
+use holdfast_runtime::{Clock, CpuPool, MemoryBudget, Reloadable, key_turns::KeyTurns};
 use holdfast_types::{CollectionId, Timestamp};
 
 use crate::{
@@ -97,6 +97,8 @@ pub struct Proxy {
     pub(crate) sites: Option<Arc<dyn Sites>>,
     pub(crate) running: Arc<Running>,
     pub(crate) given_up: Arc<GivenUp>,
+    /// Keeps the writes that read their rows first from conflicting with each other.
+    pub(crate) key_turns: Arc<KeyTurns>,
     /// Timestamps that iterators read at, page by page.
     pub(crate) protected: Arc<ProtectedTimestamps>,
     pub(crate) read_ahead: Arc<ReadAhead>,
@@ -163,6 +165,7 @@ impl Proxy {
             keys: Keys::default(),
             space: None,
             sites: None,
+            key_turns: Arc::default(),
             running: Arc::default(),
             given_up: Arc::default(),
             model_waits: Arc::default(),

@@ -1,4 +1,4 @@
-//! Insert, upsert, delete.
+//! Insert, upsert, update, delete.
 //!
 //! | module       | what it knows                                                     |
 //! |--------------|-------------------------------------------------------------------|
@@ -7,6 +7,8 @@
 //! | `partition_keys` | keeps an insert from replacing a row of another partition key |
 //! | `upsert`     | rows that replace those with the same keys                        |
 //! | `partial`    | an upsert of some fields: read, merge, write, retry on a conflict |
+//! | `update`     | changes the rows that have some keys or pass a filter             |
+//! | `stored_rows` | reads the rows that a partial upsert or an update changes        |
 //! | `delete`     | rows by key or filter                                             |
 //! | `drop_namespace` | all rows of a namespace                                       |
 //! | `functions`  | fills the fields that BM25 functions compute                      |
@@ -22,19 +24,21 @@
 //! | `fingerprint` | tells a repeated request from another one with the same key      |
 //! | `merge`      | merges the given fields into stored rows                          |
 //! | `arrays`     | adds elements to arrays, and removes them                         |
-//! | `json`       | merges the keys of two JSON objects                               |
+//! | `increments` | adds to numbers                                                   |
+//! | `dynamic_keys` | sets, changes and removes dynamic keys                          |
 
 mod arrays;
 mod condition;
 pub(crate) mod delete;
 pub(crate) mod drop_namespace;
+mod dynamic_keys;
 pub(crate) mod embedding;
 mod fingerprint;
 pub(crate) mod functions;
 mod given_keys;
 pub(crate) mod idempotency;
+mod increments;
 pub(crate) mod insert;
-mod json;
 mod merge;
 pub(crate) mod missing_vectors;
 mod partial;
@@ -44,6 +48,8 @@ mod row_namespaces;
 pub(crate) mod row_router;
 pub(crate) mod rows;
 pub(crate) mod send;
+mod stored_rows;
+pub(crate) mod update;
 pub(crate) mod upsert;
 mod visibility;
 

@@ -35,7 +35,7 @@
 //! | [`log_index`]  | where the records of each shard are in a log                         |
 //! | [`records`]    | the log's records in chunks, and the shards that they name           |
 //! | [`applied`]    | how far the log is applied to a shard                                |
-//! | [`deletes`]    | the deletes of one record                                            |
+//! | [`record_changes`] | the deletes and updates of one record                            |
 //!
 //! **Invariant:** a view at version V, read when the log is applied up to LSN L, shows every delete
 //! up to L. **Invariant:** a segment whose files do not verify is never read.
@@ -45,7 +45,6 @@ mod assignment;
 mod backlog;
 mod changes;
 mod completion;
-mod deletes;
 mod follower;
 mod idle;
 mod loader;
@@ -60,6 +59,7 @@ mod read_views;
 mod reader;
 mod reading;
 mod recent;
+mod record_changes;
 mod records;
 mod replica;
 mod room;

@@ -311,7 +311,7 @@ pub(crate) fn cached_bytes(entry: &SegmentEntry, meta: &CollectionMeta, extent: 
         FileRole::Vector(field) => columns.contains(&field),
         FileRole::Columns => scalars.clone().any(|field| columns.contains(&field.id)),
         FileRole::Keys => entry.file(FileRole::Namespaces).is_none(),
-        FileRole::Deletes | FileRole::Namespaces | FileRole::Centroids => true,
+        FileRole::Deletes | FileRole::Updates | FileRole::Namespaces | FileRole::Centroids => true,
     });
     let built = entry.indexes.iter().filter(|i| indexes.contains(&i.field));
     let objects = files.map(|f| &f.object).chain(built.map(|i| &i.object));

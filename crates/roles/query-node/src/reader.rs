@@ -156,7 +156,12 @@ impl Reader for QueryNodeService {
     }
 
     async fn fetch(&self, fetch: NodeFetch) -> Result<RecordBatch, Failure> {
-        let NodeFetch { view, rows, fields } = fetch;
+        let NodeFetch {
+            view,
+            rows,
+            fields,
+            at,
+        } = fetch;
         let meta = self.0.meta(view.collection)?;
         let open = self.0.segments_of(&view, &rows, &meta).await?;
         let segments: HashMap<_, _> = open
@@ -168,6 +173,7 @@ impl Reader for QueryNodeService {
             segments,
             rows,
             fields,
+            at,
             Arc::clone(&meta.schema),
         )
         .await

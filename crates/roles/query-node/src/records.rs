@@ -4,10 +4,10 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use futures::{FutureExt, StreamExt, stream::Fuse};
 use holdfast_history::Change;
-use holdfast_types::{CollectionId, Failure, FieldId, Lsn, PkList, ShardId};
+use holdfast_types::{CollectionId, Failure, FieldId, Lsn, ShardId};
 use holdfast_wal::{Record, TailStream, WalEntry, WalError};
 
-use crate::shard::ServedShard;
+use crate::{record_changes::ShardChanges, shard::ServedShard};
 
 /// Maximum records that are applied together: see the stream-node's replay.
 const CHUNK_RECORDS: usize = 1_024;
@@ -94,17 +94,18 @@ pub(crate) fn apply(
             shard.truncate(ts);
         }
     }
-    let mut keys: BTreeMap<ShardId, Vec<PkList>> = BTreeMap::new();
+    let mut of_shards: BTreeMap<ShardId, ShardChanges> = BTreeMap::new();
     for part in parts.iter().filter(|part| shards.contains_key(&part.shard)) {
-        let lists = keys.entry(part.shard).or_default();
+        let changes = of_shards.entry(part.shard).or_default();
         match primary(collection) {
-            Some(primary) => lists.extend(part.keys(primary)?),
+            Some(primary) => changes.keys.extend(part.keys(primary)?),
             // The collection was dropped, and without its schema the rows' keys can't be extracted.
-            None => lists.extend(part.deletes.cloned()),
+            None => changes.keys.extend(part.deletes.cloned()),
         }
+        changes.updates.extend(part.updates_at(ts)?);
     }
-    for (id, lists) in keys {
-        shards[&id].apply(lsn, ts, lists);
+    for (id, changes) in of_shards {
+        shards[&id].apply(lsn, ts, changes);
     }
     Ok(())
 }

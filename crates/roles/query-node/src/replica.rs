@@ -65,6 +65,7 @@ impl QueryNodeService {
         };
         if found.has_fresh == with_fresh && !fields.is_empty() {
             let fetch = NodeFetch {
+                at: search.spec.at,
                 view: search.view,
                 rows: found.hits.iter().flatten().map(|hit| hit.row).collect(),
                 fields,

@@ -37,7 +37,7 @@ use std::{
     time::Duration,
 };
 
-use holdfast_runtime::MemoryKind;
+use holdfast_runtime::{MemoryKind, key_turns::KeyTurns};
 use holdfast_types::{ChannelId, Code, Epoch, Failure, Lsn, Timestamp};
 use holdfast_wal::WalWriter;
 use tokio::sync::{Semaphore, mpsc, watch};
@@ -56,7 +56,6 @@ use crate::{
     node::Node,
     recent_keys::RecentKeys,
     watermark::Watermark,
-    writing_keys::WritingKeys,
 };
 
 /// Bytes per permit of the in-flight semaphore.
@@ -100,7 +99,7 @@ pub(crate) struct Channel {
     pub(crate) checkpoint: Checkpoint,
     /// The records that are not archived yet; `None` if the archive is turned off.
     pub(crate) backlog: Option<Arc<Backlog>>,
-    pub(crate) writing_keys: Arc<WritingKeys>,
+    pub(crate) key_turns: Arc<KeyTurns>,
     pub(crate) leases: Leases,
     sequencer: Mutex<Sequencer>,
     writer: Box<dyn WalWriter>,
@@ -169,7 +168,7 @@ impl Channel {
             claim,
             watermark,
             checkpoint,
-            writing_keys: Arc::default(),
+            key_turns: Arc::default(),
             leases: Leases::default(),
             sequencer: Mutex::new(Sequencer {
                 recent,

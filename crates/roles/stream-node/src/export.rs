@@ -2,17 +2,17 @@
 //!
 //! Nothing is flushed and no write waits. Rows in memory are written as segments that no manifest of
 //! the shard lists, so garbage collection deletes them later. Segments that are flushed already are
-//! taken as they are; if rows of them were deleted or written since, they get another Deletes file.
+//! taken as they are; if rows of them were changed or written since, they get other Deletes and Updates files.
 
 mod namespace_keys;
 
 use std::sync::Arc;
 
 use holdfast_runtime::{MemoryKind, Reservation};
-use holdfast_scan::DeletesAt;
-use holdfast_segment::{PastDeletes, SealedRows};
-use holdfast_storage::{Bounds, Manifest, SegmentEntry, Uncommitted, delete_log, paths};
-use holdfast_types::{Code, Failure, FileRole, ManifestVersion, Pk, PkList, ShardId, Timestamp};
+use holdfast_scan::ChangesAt;
+use holdfast_segment::{SealedRows, SegmentFile};
+use holdfast_storage::{Bounds, FileEntry, Manifest, SegmentEntry, Uncommitted, paths};
+use holdfast_types::{Code, Failure, ManifestVersion, Pk, PkList, ShardId, Timestamp};
 
 pub(crate) use self::namespace_keys::FoundKeys;
 use crate::{
@@ -20,22 +20,22 @@ use crate::{
     shard::{Shard, Unflushed},
 };
 
-/// The first attempt number in the names of an export's Deletes files. It is above those of the
+/// The first attempt number in the names of the files that an export changes. It is above those of the
 /// segment's own writer.
 const FIRST_ATTEMPT: u32 = 1 << 30;
 
-/// Deletes with their timestamps, and the memory that they take.
+/// Deletes and updates with their timestamps, and the memory that they take.
 struct Deletes {
-    all: DeletesAt,
-    /// The smallest and the greatest key in `all`.
+    all: ChangesAt,
+    /// The smallest and the greatest deleted key.
     span: Option<(Pk, Pk)>,
-    /// The segments' own files have deletes up to this timestamp.
+    /// The segments' own files have changes up to this timestamp.
     in_files: Timestamp,
     _memory: Reservation,
 }
 
 impl Deletes {
-    /// Whether the segment may have changed since the export's timestamp, or lack deletes. If not,
+    /// Whether the segment may have changed since the export's timestamp, or lack changes. If not,
     /// its files need not be read, so an export's cost depends only on recent writes.
     fn may_change(&self, entry: &SegmentEntry, bounds: &Bounds) -> bool {
         let overlaps =
@@ -43,6 +43,11 @@ impl Deletes {
         self.all.cuts(entry)
             || self.in_files > self.all.at
             || self.span.as_ref().is_some_and(overlaps)
+            || self
+                .all
+                .updates
+                .iter()
+                .any(|it| it.overlaps(&bounds.pk_min, &bounds.pk_max))
     }
 }
 
@@ -95,7 +100,7 @@ impl Flusher {
         Manifest::exported(shard.id, segments, unflushed.lsn, at, now).map_err(Failure::internal)
     }
 
-    /// The deletes up to `at` that the files of the flushed segments may lack: those of the delete
+    /// The changes up to `at` that the files of the flushed segments may lack: those of the delete
     /// logs, those in memory, and the keys of newer rows.
     async fn deletes_since(
         &self,
@@ -105,13 +110,17 @@ impl Flusher {
         at: Timestamp,
     ) -> Result<Deletes, Failure> {
         let mut all: Vec<(Timestamp, PkList)> = Vec::new();
+        let mut updates = Vec::new();
+        let pool = &self.channel.node.components.pool;
         for entry in base.delete_logs.iter().filter(|log| log.min_ts <= at) {
-            let log = delete_log::read(self.store(), entry).await?;
+            let (log, logged) = holdfast_scan::read_delete_log(self.store(), pool, entry).await?;
             all.extend(log.runs());
+            updates.extend(logged);
         }
+        let updates_bytes: u64 = updates.iter().map(|it| it.bytes()).sum();
+        updates.extend(unflushed.updates.iter().map(|it| Arc::clone(&it.updates)));
         let deletes = unflushed.deletes.clone();
         let segments = unflushed.segments.clone();
-        let pool = &self.channel.node.components.pool;
         let found = pool.run(move || {
             all.extend(deletes.iter().map(|d| (d.ts, d.keys.clone())));
             for segment in segments {
@@ -129,11 +138,12 @@ impl Flusher {
             Ok::<_, Failure>((all, span))
         });
         let (all, span) = found.await??;
-        let bytes = all.iter().map(|(_, keys)| keys.bytes()).sum();
+        let bytes = all.iter().map(|(_, keys)| keys.bytes()).sum::<u64>() + updates_bytes;
         let budget = &self.channel.node.components.budget;
         Ok(Deletes {
-            all: DeletesAt {
+            all: ChangesAt {
                 keys: Arc::new(all),
+                updates: Arc::new(updates),
                 truncated,
                 at,
             },
@@ -157,20 +167,22 @@ impl Flusher {
         let mut past = entry.clone();
         let pool = &self.channel.node.components.pool;
         let bounds = self.store().bounds(entry).await?;
-        if deletes.may_change(entry, &bounds)
-            && let Some(PastDeletes { file, rows }) =
-                deletes.all.file_for(self.store(), pool, entry).await?
-        {
-            if rows == entry.rows {
+        if deletes.may_change(entry, &bounds) {
+            let (files, change) = deletes.all.files_for(self.store(), pool, entry).await?;
+            if change.deleted_rows == entry.rows {
                 return Ok(None);
             }
             let epoch = self.channel.epoch;
-            let role = FileRole::Deletes;
-            // A worker that merged this segment has used attempt 0, and may have had the same epoch.
-            let name = |attempt| {
-                paths::segment_file(shard, entry.id, epoch, FIRST_ATTEMPT | attempt, role)
-            };
-            past.set_deletes(self.put(attempt, name, file).await?, rows);
+            let mut stored = Vec::new();
+            for SegmentFile { role, bytes, .. } in files {
+                // A worker that merged this segment has used attempt 0, and may have had the same epoch.
+                let name = |attempt| {
+                    paths::segment_file(shard, entry.id, epoch, FIRST_ATTEMPT | attempt, role)
+                };
+                let object = self.put(attempt, name, bytes).await?;
+                stored.push(FileEntry { role, object });
+            }
+            change.apply(&mut past, &stored);
         }
         Ok((past.live_rows() > 0).then_some(past))
     }

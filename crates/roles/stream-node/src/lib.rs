@@ -22,7 +22,6 @@
 //! | [`channel`]       | an owned log: timestamps, appending, applying in order, read points      |
 //! | [`guard`]         | what else a write waits for at a server with several regions             |
 //! | [`recent_keys`]   | when a key was last written: the conflict check of read-modify-write     |
-//! | [`writing_keys`]  | orders an insert's lookup of its keys among other writes of them         |
 //! | [`live_rows`]     | which keys have a live row, and how many there are, without a query-node |
 //! | [`channel_state`] | a channel's log applied in memory, for owner and standby alike           |
 //! | [`shard`]         | the segments in memory of one shard, and which reads see which           |
@@ -69,7 +68,6 @@ mod take_over;
 #[cfg(test)]
 mod testing;
 mod watermark;
-mod writing_keys;
 
 pub use archiver::append_records;
 pub use bootstrap::LostChannel;

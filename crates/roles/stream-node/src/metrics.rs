@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
+use holdfast_wal::record::WriteCounts;
 use metrics::{counter, gauge, histogram};
 
 /// Counts the rows and deleted keys of a write, and how long it took from arrival to
 /// acknowledgement.
-pub(crate) fn write_done(rows: usize, deletes: usize, seconds: f64) {
-    counter!("holdfast_stream_rows_written_total").increment(rows as u64);
-    counter!("holdfast_stream_keys_deleted_total").increment(deletes as u64);
+pub(crate) fn write_done(counts: WriteCounts, seconds: f64) {
+    counter!("holdfast_stream_rows_written_total").increment(counts.rows);
+    counter!("holdfast_stream_rows_updated_total").increment(counts.updates);
+    counter!("holdfast_stream_keys_deleted_total").increment(counts.deletes);
     histogram!("holdfast_stream_write_seconds").record(seconds);
 }
 

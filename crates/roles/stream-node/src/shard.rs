@@ -8,7 +8,7 @@
 //! rest of the shard is in the segments that V lists. `oldest` is the highest version whose
 //! segments were dropped from memory: reads below it can't be completed here any more.
 //!
-//! The log says where a shard is cut: a part of a write without rows and deletes ends the growing
+//! The log says where a shard is cut: a part of a write that changes nothing ends the growing
 //! segments. So a standby has the same segments as the owner, and they leave its memory with the
 //! same manifests.
 //!
@@ -22,6 +22,7 @@ mod lingering;
 mod locking;
 mod point;
 mod segment;
+mod updates;
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashSet, VecDeque},
@@ -33,13 +34,15 @@ use std::{
 };
 
 use holdfast_types::{
-    Code, Failure, Lsn, ManifestVersion, PartitionId, PkList, SegmentId, ShardId, Timestamp,
+    Code, Failure, Lsn, ManifestVersion, PartitionId, PkList, ShardId, Timestamp,
 };
 use parking_lot::{RwLock, RwLockWriteGuard};
 
+use self::updates::UpdateQueue;
 pub(crate) use self::{
     change::{Change, PartChange},
-    segment::{DeletedKeys, MemorySegment, write_bytes},
+    segment::{DeletedKeys, MemorySegment, part_bytes, rows_in_memory_bytes},
+    updates::UnflushedUpdates,
 };
 use crate::channel_state::ChangedShards;
 
@@ -72,13 +75,14 @@ impl Frozen {
 /// What one flush must make durable.
 #[derive(Debug)]
 pub(crate) struct Cut {
-    /// Every record up to this one is in `segments`, in `deletes` or in the manifest.
+    /// Every record up to this one is in `segments`, `deletes`, `updates` or the manifest.
     pub(crate) lsn: Lsn,
     pub(crate) ts: Timestamp,
     /// The manifest covered the log up to here before the flush.
     pub(crate) covered: Lsn,
     pub(crate) segments: Vec<Arc<MemorySegment>>,
     pub(crate) deletes: Vec<Arc<DeletedKeys>>,
+    pub(crate) updates: Vec<Arc<UnflushedUpdates>>,
     pub(crate) truncated: Option<Timestamp>,
 }
 
@@ -95,6 +99,8 @@ pub(crate) struct Unflushed {
     pub(crate) segments: Vec<Arc<MemorySegment>>,
     /// Deletes that the manifest does not contain.
     pub(crate) deletes: Vec<Arc<DeletedKeys>>,
+    /// Updates that the manifest does not contain.
+    pub(crate) updates: Vec<Arc<UnflushedUpdates>>,
     /// Rows of the manifest with this or an earlier timestamp are gone.
     pub(crate) truncated: Option<Timestamp>,
 }
@@ -112,6 +118,7 @@ struct State {
     growing: BTreeMap<PartitionId, Arc<MemorySegment>>,
     frozen: Vec<Frozen>,
     deletes: Vec<Arc<DeletedKeys>>,
+    updates: UpdateQueue,
     truncated: Option<(Lsn, Timestamp)>,
     /// The last truncation whose rows are no longer in memory: reads before it can't be answered.
     forgotten_truncation: Option<Timestamp>,
@@ -151,7 +158,7 @@ impl State {
         self.last_ts = self.last_ts.max(ts);
     }
 
-    /// What is in no manifest yet, without the deletes.
+    /// What is in no manifest yet, without the deletes and updates.
     fn unflushed_rows(&self) -> Unflushed {
         let frozen = self.frozen.iter().filter(|f| f.is_unflushed());
         let segments = self.growing.values().chain(frozen.map(|f| &f.segment));
@@ -161,6 +168,7 @@ impl State {
             ts: self.last_ts,
             segments: segments.cloned().collect(),
             deletes: Vec::new(),
+            updates: Vec::new(),
             truncated: self.truncated.map(|(_, ts)| ts),
         }
     }
@@ -171,6 +179,15 @@ impl State {
         for segment in self.growing.values().chain(frozen) {
             segment.rows.delete(keys, ts);
         }
+    }
+
+    /// Updates the rows in memory, and keeps the updates for the flushed rows.
+    fn update(&mut self, unflushed: Arc<UnflushedUpdates>) {
+        let frozen = self.frozen.iter().map(|f| &f.segment);
+        for segment in self.growing.values().chain(frozen) {
+            segment.update(&unflushed.updates);
+        }
+        self.updates.push(unflushed);
     }
 }
 
@@ -234,6 +251,7 @@ impl Shard {
                 growing: BTreeMap::new(),
                 frozen: Vec::new(),
                 deletes: Vec::new(),
+                updates: UpdateQueue::default(),
                 truncated: None,
                 forgotten_truncation: None,
                 dropped: HashSet::new(),
@@ -257,94 +275,6 @@ impl Shard {
         state
     }
 
-    /// Applies one record: all of it, or nothing if the manifest covers it. A flush never cuts a
-    /// record in two.
-    ///
-    /// New rows replace older rows with the same keys everywhere in the shard. The deletes of a
-    /// record do not concern its own rows. The caller applies records in log order. `ids` are for
-    /// segments that have to be started, at most one per part.
-    ///
-    /// # Errors
-    /// A bug, because the record was checked before it was logged. Nothing more must be written to
-    /// the shard then.
-    pub(crate) fn apply(
-        &self,
-        change: Change<'_>,
-        ids: &mut Vec<SegmentId>,
-    ) -> Result<(), Failure> {
-        let Change {
-            lsn,
-            ts,
-            schema,
-            parts,
-        } = change;
-        let mut state = self.change();
-        if lsn <= state.covers {
-            return Ok(());
-        }
-        if parts.iter().all(PartChange::only_ends_segments) {
-            state.end(lsn, ts);
-            return Ok(());
-        }
-        if state.locked.is_some() {
-            state.advance(lsn, ts);
-            return Ok(());
-        }
-        for part in parts {
-            let PartChange {
-                partition,
-                rows,
-                keep_rows,
-                deletes,
-                mut memory,
-            } = part;
-            if let Some(keys) = deletes {
-                state.delete(&keys, ts);
-                let held = memory.split(DeletedKeys::bytes(&keys));
-                state.deletes.push(DeletedKeys::new(lsn, ts, keys, held));
-            }
-            let Some((batch, keys)) = rows else {
-                continue;
-            };
-            state.delete(&keys, ts);
-            if !keep_rows || state.dropped.contains(&partition) {
-                // The partition no longer exists, but its rows had already replaced older ones.
-                state.deletes.push(DeletedKeys::new(lsn, ts, keys, memory));
-                continue;
-            }
-            let current = state
-                .growing
-                .get(&partition)
-                .filter(|s| s.schema_version == schema.version);
-            let segment = match current {
-                Some(segment) => Arc::clone(segment),
-                None => {
-                    let id = ids
-                        .pop()
-                        .ok_or_else(|| Failure::internal("no id for a new segment"))?;
-                    let segment = MemorySegment::begin(
-                        id,
-                        (self.id.index, partition),
-                        schema,
-                        lsn,
-                        &mut memory,
-                    );
-                    let segment = Arc::new(segment);
-                    // A segment with an older schema takes no more rows and waits for the next
-                    // flush.
-                    if let Some(old) = state.growing.insert(partition, Arc::clone(&segment)) {
-                        state.frozen.push(Frozen::new(old));
-                    }
-                    segment
-                }
-            };
-            segment.rows.append(&batch, ts, lsn)?;
-            segment.account(memory);
-        }
-        state.advance(lsn, ts);
-        Ok(())
-    }
-
     /// Applies a truncation: rows up to `ts` are invisible to reads at or after it, and not in the
     /// next manifest.
     pub(crate) fn truncate(&self, lsn: Lsn, ts: Timestamp, now: Duration) {
@@ -358,6 +288,7 @@ impl Shard {
             frozen.truncated_at.get_or_insert((ts, now));
         }
         state.deletes.clear();
+        state.updates = UpdateQueue::default();
         state.truncated = Some((lsn, ts));
         state.advance(lsn, ts);
     }
@@ -396,7 +327,7 @@ impl Shard {
         Ok(())
     }
 
-    /// Bytes of rows that are in no manifest yet.
+    /// Bytes of rows and updates that are in no manifest yet.
     pub(crate) fn unflushed_bytes(&self) -> u64 {
         let state = self.state.read();
         let frozen = state
@@ -409,7 +340,8 @@ impl Shard {
             .values()
             .chain(frozen)
             .map(|s| s.bytes())
-            .sum()
+            .sum::<u64>()
+            + state.updates.bytes()
     }
 
     /// The approximate bytes of unflushed rows that were replaced or deleted.
@@ -506,11 +438,12 @@ impl Shard {
         }
         Ok(Unflushed {
             deletes: state.deletes.clone(),
+            updates: state.updates.up_to(state.last_lsn),
             ..state.unflushed_rows()
         })
     }
 
-    /// Like [`Self::unflushed_at`] for the present, but without the deletes, which may be many.
+    /// Like [`Self::unflushed_at`] for the present, but without the deletes and updates, which may be many.
     pub(crate) fn unflushed_rows(&self) -> Result<Unflushed, Failure> {
         let state = self.state.read();
         state.check_unlocked()?;
@@ -561,6 +494,7 @@ impl Shard {
             covered: state.covers,
             segments,
             deletes: deletes.cloned().collect(),
+            updates: state.updates.up_to(lsn),
             truncated: state.truncated.map(|(_, ts)| ts),
         })
     }
@@ -620,6 +554,7 @@ impl Shard {
         state.covers = covers;
         state.commits.push_back((now, covers));
         state.deletes.retain(|d| d.lsn > covers);
+        state.updates.forget_up_to(covers);
         if state.truncated.is_some_and(|(lsn, _)| lsn <= covers) {
             state.truncated = None;
         }

@@ -1,16 +1,15 @@
-//! Folds delete logs into new Deletes files of the segments whose rows they delete.
+//! Folds delete logs into new Deletes and Updates files of the segments whose rows they change.
 //!
-//! No other file is written, so rows and indexes stay as they are. Each delete keeps its timestamp,
+//! No other file is written, so rows and indexes stay as they are. Each change keeps its timestamp,
 //! and every read sees what it saw before.
 
 use std::{collections::HashMap, sync::Arc};
 
 use holdfast_node_api::worker::JobOutcome;
-use holdfast_scan::DeletesAt;
-use holdfast_segment::PastDeletes;
+use holdfast_scan::{ChangesAt, EntryChange, read_delete_log};
+use holdfast_segment::{SegmentFile, Updates};
 use holdfast_storage::{
-    DeleteLogEntry, Manifest, NextManifest, ObjectInfo, SegmentEntry, Uncommitted, delete_log,
-    paths,
+    DeleteLogEntry, FileEntry, Manifest, NextManifest, SegmentEntry, Uncommitted, paths,
 };
 use holdfast_types::{Failure, FileRole, Lsn, Pk, PkList, SegmentId, ShardId, Timestamp};
 use metrics::counter;
@@ -21,7 +20,7 @@ use crate::service::{WorkerService, no_longer_listed, obsolete_or};
 const BUDGET_DIVISOR: u64 = 16;
 /// Memory for the deletes of a log, per byte of its object.
 const MEMORY_PER_BYTE: u64 = 6;
-/// The first attempt number in the names of new Deletes files. It is above those of flushes and
+/// The first attempt number in the names of new files. It is above those of flushes and
 /// exports, which name files of the same segment.
 const FIRST_ATTEMPT: u32 = 1 << 31;
 
@@ -33,12 +32,20 @@ struct Delete {
     log: Lsn,
 }
 
+/// What some delete logs have.
+struct Logged {
+    /// The deletes, sorted by key.
+    deletes: Vec<Delete>,
+    /// The updates, each with the last position that its log covers.
+    updates: Vec<(Lsn, Arc<Updates>)>,
+}
+
 /// What changes in the entry of a segment.
 struct Folded {
     /// The segment's `deletes_lsn` before folding.
     from: Lsn,
-    /// The new Deletes file and its number of rows, unless the logs delete none of the segment.
-    deletes: Option<(ObjectInfo, u64)>,
+    /// The new files, unless the logs change no row of the segment.
+    files: Option<(Vec<FileEntry>, EntryChange)>,
     /// The earliest timestamp in the logs that the segment lacked.
     earliest: Option<Timestamp>,
 }
@@ -55,26 +62,32 @@ impl WorkerService {
             return Ok(JobOutcome::Obsolete);
         };
         let _memory = self.reserve(bytes.saturating_mul(MEMORY_PER_BYTE)).await?;
-        let all = self.read_deletes(logs).await?;
+        let all = self.read_logs(logs).await?;
         let attempt = FIRST_ATTEMPT | self.next_id().await? as u32;
         let files = Uncommitted::new(&self.parts.store);
         let mut folded = HashMap::new();
         for entry in manifest.segments.iter().filter(|s| s.deletes_lsn < upto) {
-            let mut deletes = None;
-            if let Some(PastDeletes { file, rows }) = self.new_deletes(entry, &all).await? {
-                let role = FileRole::Deletes;
-                let path = paths::segment_file(shard, entry.id, self.parts.epoch, attempt, role);
-                let object = files.put(&path, file).await?;
-                deletes = Some((object, rows));
+            let mut changed = None;
+            if let Some((new, change)) = self.new_files(entry, &all).await? {
+                let mut stored = Vec::new();
+                for SegmentFile { role, bytes, .. } in new {
+                    let path =
+                        paths::segment_file(shard, entry.id, self.parts.epoch, attempt, role);
+                    let object = files.put(&path, bytes).await?;
+                    stored.push(FileEntry { role, object });
+                }
+                changed = Some((stored, change));
             }
             let from = entry.deletes_lsn;
-            let lacked = logs.iter().filter(|log| log.last_lsn > from);
+            let lacked = logs
+                .iter()
+                .filter(|log| log.last_lsn > from && log.count > 0);
             let earliest = lacked.map(|log| log.min_ts).min();
             folded.insert(
                 entry.id,
                 Folded {
                     from,
-                    deletes,
+                    files: changed,
                     earliest,
                 },
             );
@@ -86,17 +99,18 @@ impl WorkerService {
             return obsolete_or(failure).map(|()| JobOutcome::Obsolete);
         }
         counter!("holdfast_worker_delete_logs_folded_total").increment(logs.len() as u64);
-        let segments = folded.values().filter(|f| f.deletes.is_some()).count();
+        let segments = folded.values().filter(|f| f.files.is_some()).count();
         tracing::info!(%shard, logs = logs.len(), segments, "delete logs folded");
         Ok(JobOutcome::Done)
     }
 
-    /// The deletes of these logs, sorted by key.
-    async fn read_deletes(&self, logs: &[DeleteLogEntry]) -> Result<Arc<Vec<Delete>>, Failure> {
+    async fn read_logs(&self, logs: &[DeleteLogEntry]) -> Result<Arc<Logged>, Failure> {
         let mut read = Vec::with_capacity(logs.len());
+        let mut updates = Vec::new();
         for entry in logs {
-            let log = delete_log::read(&self.parts.store, entry).await?;
+            let (log, logged) = read_delete_log(&self.parts.store, &self.parts.pool, entry).await?;
             read.push((entry.last_lsn, log));
+            updates.extend(logged.into_iter().map(|it| (entry.last_lsn, it)));
         }
         let sorted = self.parts.pool.run(move || {
             let mut all = Vec::with_capacity(read.iter().map(|(_, log)| log.len()).sum());
@@ -105,36 +119,51 @@ impl WorkerService {
                 all.extend(deletes.map(|(key, &ts)| Delete { key, ts, log }));
             }
             all.sort_unstable_by(|a, b| a.key.cmp(&b.key));
-            Arc::new(all)
+            Arc::new(Logged {
+                deletes: all,
+                updates,
+            })
         });
         Ok(sorted.await?)
     }
 
-    /// The segment's Deletes file with these deletes added. `None` if they change nothing.
-    async fn new_deletes(
+    /// The files that a segment needs to have what the logs have. `None` if they change nothing.
+    async fn new_files(
         &self,
         entry: &SegmentEntry,
-        all: &Arc<Vec<Delete>>,
-    ) -> Result<Option<PastDeletes>, Failure> {
+        all: &Arc<Logged>,
+    ) -> Result<Option<(Vec<SegmentFile>, EntryChange)>, Failure> {
         if entry.retired_at.is_some() {
             return Ok(None);
         }
         let pool = &self.parts.pool;
         let bounds = self.parts.store.bounds(entry).await?;
-        let first = all.partition_point(|delete| delete.key < bounds.pk_min);
-        let end = all.partition_point(|delete| delete.key <= bounds.pk_max);
-        let all = Arc::clone(all);
+        let first = all
+            .deletes
+            .partition_point(|delete| delete.key < bounds.pk_min);
+        let end = all
+            .deletes
+            .partition_point(|delete| delete.key <= bounds.pk_max);
         let own = entry.deletes_lsn;
-        let pending = pool.run(move || pending(&all[first..end], own)).await?;
-        if pending.is_empty() {
-            return Ok(None);
-        }
-        let deletes = DeletesAt {
+        let updates = all.updates.iter().filter(|(log, updates)| {
+            *log > own && updates.overlaps(&bounds.pk_min, &bounds.pk_max)
+        });
+        let updates = Vec::from_iter(updates.map(|(_, updates)| Arc::clone(updates)));
+        let all = Arc::clone(all);
+        let pending = pool
+            .run(move || pending(&all.deletes[first..end], own))
+            .await?;
+        let changes = ChangesAt {
             keys: Arc::new(pending),
+            updates: Arc::new(updates),
             truncated: Timestamp::ZERO,
             at: Timestamp::MAX,
         };
-        deletes.file_for(&self.parts.store, pool, entry).await
+        if changes.is_empty() {
+            return Ok(None);
+        }
+        let changed = changes.files_for(&self.parts.store, pool, entry).await?;
+        Ok(Some(changed).filter(|(files, _)| !files.is_empty()))
     }
 }
 
@@ -182,13 +211,14 @@ fn with_folded(
             continue;
         };
         entry.deletes_lsn = upto;
-        if let Some((object, rows)) = &folded.deletes {
+        if let Some((files, change)) = &folded.files {
             // If it is unknown when earlier rows died, it must stay so: `None` is the minimum.
             let first_delete = match entry.deleted_rows {
+                _ if files.iter().all(|file| file.role != FileRole::Deletes) => entry.first_delete,
                 0 => folded.earliest,
                 _ => entry.first_delete.min(folded.earliest),
             };
-            entry.set_deletes(object.clone(), *rows);
+            change.apply(entry, files);
             entry.first_delete = first_delete;
         }
     }

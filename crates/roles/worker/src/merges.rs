@@ -20,13 +20,17 @@ use holdfast_storage::{
 use holdfast_types::{Failure, FileRole, Lsn, PartitionId, Pk, Sector, SegmentId, Timestamp};
 use metrics::{counter, histogram};
 
-use self::parts::{Merging, Part};
+use self::{
+    kept::Kept,
+    parts::{Merging, Part},
+};
 use crate::{
     delete_logs, kinds, memory,
     service::{Components, OBSOLETE, WorkerService, no_longer_listed, obsolete_or},
 };
 
 mod division;
+mod kept;
 mod parts;
 
 /// Merges are urgent when deletes of served segments take more than the memory budget divided by
@@ -121,7 +125,7 @@ impl WorkerService {
                 let sector = sources[0].sector;
                 Some(Box::pin(Dividing::prepare(store, &meta, &manifest, sector, division)).await?)
             }
-            (None, [only]) if job.parts == 1 => {
+            (None, [only]) if job.parts == 1 && !job.only_folds_updates => {
                 Box::pin(Dividing::in_place(store, &meta, only)).await?
             }
             (None, _) => None,
@@ -151,7 +155,12 @@ impl WorkerService {
         let flag = cancel.flag();
         // The job holds the memory, because it may outlive this call for a moment.
         let choose = move || {
-            let mut rows = Merge::new(&segments, drop_before, &schema, expired, &flag)?;
+            let mut rows = match &segments[..] {
+                [only] if job.only_folds_updates => {
+                    Merge::folding(only, drop_before, &schema, &flag)?
+                }
+                all => Merge::new(all, drop_before, &schema, expired, &flag)?,
+            };
             let retired = rows.retire_sources(|source| may_retire[source]);
             let sectors = dividing.map(|it| it.divide(&mut rows, &flag)).transpose()?;
             let (rows, partitions) = match mixing {
@@ -185,7 +194,13 @@ impl WorkerService {
                 sector,
                 ..storing.await?
             };
-            targets.push(target.in_partitions(partitions.next().unwrap_or_default()));
+            let mut target = target.in_partitions(partitions.next().unwrap_or_default());
+            if job.only_folds_updates {
+                // The deadlines of dead and expired rows must not begin again.
+                target.created = sources[0].created;
+                target.level = sources[0].level.max(1);
+            }
+            targets.push(target);
         }
         let mut added = targets.clone();
         for retired in retired {
@@ -326,7 +341,13 @@ impl WorkerService {
         let id = part.id;
         let SegmentFiles { files, stats } = part.files;
         let stats = stats.ok_or_else(|| Failure::internal("a merged segment has no rows"))?;
-        let mut stored = Vec::with_capacity(files.len());
+        let Kept {
+            files: mut stored,
+            mut saved_bytes,
+            mut indexes,
+        } = part.kept;
+        stored.retain(|kept| files.iter().all(|new| new.role != kept.role));
+        saved_bytes.extend(stats.saved_bytes);
         for file in files {
             let path = paths::segment_file(shard, id, self.parts.epoch, 0, file.role);
             let object = attempt.put(&path, file.bytes).await?;
@@ -335,7 +356,6 @@ impl WorkerService {
                 object,
             });
         }
-        let mut indexes = Vec::with_capacity(part.indexes.len());
         for (index, bytes) in part.indexes {
             if let Some(definition) = meta.segment_index(index) {
                 indexes.push(
@@ -349,13 +369,14 @@ impl WorkerService {
             pk_max: stats.pk_max,
             times: stats.times,
         };
-        Ok(SegmentEntry {
+        saved_bytes.sort_by_key(|(role, _)| stored.iter().position(|file| file.role == *role));
+        let mut entry = SegmentEntry {
             id,
             partition: sources[0].partition,
             mixed: Vec::new(),
             rows: stats.rows,
-            bytes: stats.bytes,
-            saved_bytes: stats.saved_bytes,
+            bytes: stored.iter().map(|file| file.object.size).sum(),
+            saved_bytes,
             min_ts: stats.min_ts,
             max_ts: stats.max_ts,
             bounds: self.parts.store.stored_bounds(&stored, bounds).await?,
@@ -365,17 +386,20 @@ impl WorkerService {
             indexes,
             level: sources.iter().map(|s| s.level).max().unwrap_or(0) + 1,
             clustering_run: None,
-            // Merge planning assumes that no delete of a segment is later than `created`, and
+            // Merge planning assumes that no delete or update of a segment is later than `created`, and
             // timestamps may be ahead of the clock.
-            created: match stats.deleted_rows {
-                0 => self.now(),
+            created: match (stats.deleted_rows, &stats.updates) {
+                (0, None) => self.now(),
                 _ => self.now().max(manifest.covers_ts),
             },
             retired_at: None,
             sector: Sector::ROOT,
-            first_delete: None,
+            first_delete: part.first_delete,
             fields: meta.schema.fields.iter().map(|field| field.id).collect(),
-        })
+            updates: None,
+        };
+        holdfast_scan::note_updates(&mut entry, stats.updates.as_ref());
+        Ok(entry)
     }
 }
 

@@ -7,7 +7,9 @@ use futures::future::try_join_all;
 use holdfast_index::{Cancel, TermStatistics};
 use holdfast_runtime::CpuPool;
 use holdfast_segment::{QuerySpec, RowRef, SealedSegment, SegmentError, TermSpec, gather};
-use holdfast_types::{Code, CollectionSchema, Failure, FieldId, FieldSchema, RowIdx, SegmentId};
+use holdfast_types::{
+    Code, CollectionSchema, Failure, FieldId, FieldSchema, RowIdx, SegmentId, Timestamp,
+};
 
 use crate::{CancelOnDrop, Readable, memory::within_budget, ranges, search::SHORT_COST_MAX};
 
@@ -114,7 +116,7 @@ pub async fn term_statistics<S: Readable>(
     Ok(sum)
 }
 
-/// Fields of rows of several segments, in the order of `rows`.
+/// Fields of rows of several segments as they are at `at`, in the order of `rows`.
 ///
 /// # Errors
 /// `Conflict` when a row's segment is not among `segments`.
@@ -123,16 +125,18 @@ pub async fn fetch<S: Readable, H: BuildHasher + Send + 'static>(
     segments: HashMap<SegmentId, Arc<S>, H>,
     rows: Vec<RowRef>,
     fields: Vec<FieldId>,
+    at: Timestamp,
     schema: Arc<CollectionSchema>,
 ) -> Result<RecordBatch, Failure> {
     let ranged = ranges::if_any(segments.values());
     if let Some(segments) = ranged {
-        return Box::pin(fetch_by_ranges(pool, segments, rows, fields, schema)).await;
+        return Box::pin(fetch_by_ranges(pool, segments, rows, fields, at, schema)).await;
     }
     let fetch = Fetch {
         segments,
         rows,
         fields,
+        at,
         schema,
     };
     pool.run_by_cost(fetch, Fetch::is_short, |fetch| fetch.run())
@@ -144,6 +148,7 @@ struct Fetch<S, H> {
     segments: HashMap<SegmentId, Arc<S>, H>,
     rows: Vec<RowRef>,
     fields: Vec<FieldId>,
+    at: Timestamp,
     schema: Arc<CollectionSchema>,
 }
 
@@ -159,7 +164,7 @@ impl<S: Readable, H: BuildHasher> Fetch<S, H> {
     fn run(&self) -> Result<RecordBatch, Failure> {
         gather(&self.rows, &self.fields, &self.schema, |id, rows| {
             let segment = self.segments.get(&id).ok_or_else(|| not_held(id))?;
-            segment.fetch(rows, &self.fields)
+            segment.fetch(rows, &self.fields, self.at)
         })
     }
 }
@@ -192,6 +197,7 @@ async fn fetch_by_ranges(
     segments: Vec<Arc<SealedSegment>>,
     rows: Vec<RowRef>,
     fields: Vec<FieldId>,
+    at: Timestamp,
     schema: Arc<CollectionSchema>,
 ) -> Result<RecordBatch, Failure> {
     let mut rows_of: HashMap<SegmentId, Vec<RowIdx>> = HashMap::new();
@@ -209,6 +215,7 @@ async fn fetch_by_ranges(
                 own,
                 Vec::new(),
                 fields.clone(),
+                at,
             ));
         }
     }

@@ -15,17 +15,19 @@
 //! | [`key_scope`]  | rules segments out by the range of their keys                              |
 //! | [`query`]      | finds the rows of all segments that a query returns, then reads their fields |
 //! | [`summarize`]  | sorts or aggregates the matching rows of all segments, step by step        |
-//! | [`open`]       | opens the segment of a manifest entry, with its deletes                    |
+//! | [`open`]       | opens the segment of a manifest entry                                      |
+//! | [`delete_logs`] | applies the deletes and updates that a segment's files lack               |
 //! | [`ranges`]     | opens and reads segments of which the cache has only some blocks           |
-//! | [`deletes`]    | another Deletes file for a stored segment                                  |
+//! | [`changes`]    | other Deletes and Updates files for a stored segment                       |
 //! | [`index_kind`] | how a segment builds an index of the catalog, and what a manifest calls it |
 //! | [`compression`](mod@compression) | whether new segments are compressed                  |
 //! | [`segment_size`] | how large a segment may be within the memory budget                      |
 
 mod best_hits;
 mod centroids;
+mod changes;
 mod compression;
-mod deletes;
+mod delete_logs;
 mod fan_out;
 mod index_kind;
 mod key_scope;
@@ -41,8 +43,9 @@ mod summarize;
 mod waves;
 
 pub use centroids::read_centroids;
+pub use changes::{ChangesAt, EntryChange, note_updates, verified_file};
 pub use compression::compression;
-pub use deletes::{DeletesAt, verified_file};
+pub use delete_logs::{apply_delete_logs, read_delete_log};
 pub use fan_out::{count, fetch, term_statistics};
 pub use holdfast_index::{Cancel, GraphBuilder};
 pub use holdfast_segment::CancelOnDrop;
@@ -53,8 +56,8 @@ pub use key_scope::KeyScope;
 pub use memory::within_budget;
 pub use namespace::{in_namespace, prewarm_namespace};
 pub use open::{
-    IndexFiles, MappedObjects, apply_delete_logs, check_intact, damaged_file, index_files,
-    map_any_size, open_any_size, open_segment, uncached_after,
+    IndexFiles, MappedObjects, check_intact, damaged_file, index_files, map_any_size,
+    open_any_size, open_segment, uncached_after,
 };
 pub use query::Query;
 pub use ranges::{open_by_ranges, prewarm, whole_file_bytes};

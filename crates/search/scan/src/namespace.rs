@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use holdfast_runtime::CpuPool;
 use holdfast_segment::SealedSegment;
-use holdfast_types::{Failure, FieldId, Namespace, RowIdx, schema::TIMESTAMP_FIELD};
+use holdfast_types::{Failure, FieldId, Namespace, RowIdx, Timestamp, schema::TIMESTAMP_FIELD};
 
 use crate::{ranges, readable::read_files};
 
@@ -79,7 +79,15 @@ pub async fn prewarm_namespace(
     let rows: Vec<RowIdx> = (0..slice.len() as u32).map(RowIdx).collect();
     for rows in rows.chunks(STEP_BYTES.div_ceil(row_bytes.max(1)) as usize) {
         let fields = [fields, &[TIMESTAMP_FIELD]].concat();
-        ranges::fetch(pool, Arc::clone(&slice), rows.to_vec(), Vec::new(), fields).await?;
+        ranges::fetch(
+            pool,
+            Arc::clone(&slice),
+            rows.to_vec(),
+            Vec::new(),
+            fields,
+            Timestamp::MAX,
+        )
+        .await?;
     }
     Ok(())
 }

@@ -6,10 +6,8 @@ use bytes::Bytes;
 use holdfast_meta::CollectionMeta;
 use holdfast_runtime::CpuPool;
 use holdfast_segment::{IndexFile, SealedSegment, SegmentFile};
-use holdfast_storage::{
-    DeleteLogEntry, FileEntry, ObjectInfo, Readers, SegmentEntry, Store, delete_log,
-};
-use holdfast_types::{Code, Failure, FileRole, Lsn};
+use holdfast_storage::{FileEntry, ObjectInfo, Readers, SegmentEntry, Store};
+use holdfast_types::{Code, Failure, FileRole};
 
 use crate::build_of_file;
 
@@ -59,8 +57,8 @@ impl IndexFiles {
     }
 }
 
-/// Opens a segment with the given indexes. It has the deletes of its own files only;
-/// [`apply_delete_logs`] adds the later ones.
+/// Opens a segment with the given indexes. It has the deletes and updates of its own files only;
+/// [`crate::apply_delete_logs`] adds the later ones.
 ///
 /// # Errors
 /// A file is missing, damaged or unreachable.
@@ -204,7 +202,7 @@ fn is_checked_while_read(role: FileRole, meta: &CollectionMeta) -> bool {
             let field = meta.schema.field_by_id(field);
             field.is_some_and(|field| field.data_type.element_or_self().is_dense_vector())
         }
-        FileRole::Columns => false,
+        FileRole::Columns | FileRole::Updates => false,
     }
 }
 
@@ -257,38 +255,4 @@ pub async fn index_files(
         });
     }
     Ok(indexes)
-}
-
-/// Applies the delete logs to each segment. Each segment is paired with the log position up to
-/// which its own files already contain the deletes.
-///
-/// # Errors
-/// A delete log is missing, damaged or unreachable. Some deletes may have been applied; applying
-/// all of them again is safe.
-pub async fn apply_delete_logs(
-    store: &Store,
-    pool: &CpuPool,
-    logs: &[DeleteLogEntry],
-    segments: &[(Lsn, Arc<SealedSegment>)],
-) -> Result<(), Failure> {
-    for entry in logs {
-        let targets: Vec<Arc<SealedSegment>> = segments
-            .iter()
-            .filter(|(own, _)| *own < entry.last_lsn)
-            .map(|(_, segment)| Arc::clone(segment))
-            .collect();
-        if targets.is_empty() {
-            continue;
-        }
-        let log = delete_log::read(store, entry).await?;
-        pool.run(move || {
-            for (ts, keys) in log.runs() {
-                for segment in &targets {
-                    segment.delete(&keys, ts);
-                }
-            }
-        })
-        .await?;
-    }
-    Ok(())
 }

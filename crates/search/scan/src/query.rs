@@ -177,7 +177,7 @@ impl Query {
         }
         let parts = by_segment(found).into_iter().map(|(segment, rows)| {
             Ok(Rows {
-                batch: segments[segment].fetch(&rows, columns)?,
+                batch: segments[segment].fetch(&rows, columns, self.spec.at)?,
                 is_cut: false,
             })
         });
@@ -201,7 +201,14 @@ impl Query {
             let next = next.remove(&at);
             let next = next.unwrap_or_default();
             let columns = self.spec.columns(&self.schema);
-            reads.push(ranges::fetch(pool, segment, rows, next, columns));
+            reads.push(ranges::fetch(
+                pool,
+                segment,
+                rows,
+                next,
+                columns,
+                self.spec.at,
+            ));
         }
         let batches = ranges::together(reads).await?;
         let merge = move || {

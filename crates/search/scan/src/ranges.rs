@@ -15,7 +15,7 @@ use holdfast_index::{Cancel, FileBlock, MissingBlocks, RangedFile};
 use holdfast_runtime::CpuPool;
 use holdfast_segment::{CancelOnDrop, Input, SealedSegment, SegmentError, merge_fetched};
 use holdfast_storage::{Block, PinnedBlocks, RangedObject};
-use holdfast_types::{Failure, FieldId, RowIdx};
+use holdfast_types::{Failure, FieldId, RowIdx, Timestamp};
 
 pub use self::open::{open_by_ranges, whole_file_bytes};
 pub(crate) use self::search::search;
@@ -160,7 +160,7 @@ pub async fn prewarm(
     Ok(())
 }
 
-/// Returns the fields of a segment's `rows`, in that order. If blocks must be fetched, those of the
+/// Returns the fields of a segment's `rows` at `at`, in that order. If blocks must be fetched, those of the
 /// rows `next` may be prefetched too.
 pub(crate) async fn fetch(
     pool: &CpuPool,
@@ -168,8 +168,9 @@ pub(crate) async fn fetch(
     rows: Vec<RowIdx>,
     next: Vec<RowIdx>,
     fields: Vec<FieldId>,
+    at: Timestamp,
 ) -> Result<RecordBatch, Failure> {
-    fetch_for(pool, segment, rows, next, fields, Vec::new()).await
+    fetch_for(pool, segment, rows, next, fields, Vec::new(), at).await
 }
 
 /// Like [`fetch`], by [`SealedSegment::fetch_for`].
@@ -180,6 +181,7 @@ pub(crate) async fn fetch_for(
     next: Vec<RowIdx>,
     fields: Vec<FieldId>,
     inputs: Vec<Input>,
+    at: Timestamp,
 ) -> Result<RecordBatch, Failure> {
     let mut parts = Vec::new();
     let mut left = Vec::from([(0, rows.len())]);
@@ -189,7 +191,7 @@ pub(crate) async fn fetch_for(
         let shared = Arc::clone(&shared);
         let read = in_rounds(pool, own, move |_| {
             let (segment, rows, next, fields, inputs) = &*shared;
-            match segment.fetch_for(&rows[start..end], fields, inputs) {
+            match segment.fetch_for(&rows[start..end], fields, inputs, at) {
                 Err(SegmentError::Missing(missing)) => {
                     if end - start > 1 && missing.bytes() > PART_BYTES {
                         return Ok(None);

@@ -9,7 +9,7 @@ use holdfast_segment::{
     SearchWork, SegmentError, SummaryQuery, TermSpec,
 };
 use holdfast_storage::Prefetcher;
-use holdfast_types::{Failure, FieldId, RowIdx};
+use holdfast_types::{Failure, FieldId, RowIdx, Timestamp};
 
 use crate::check_intact;
 
@@ -56,11 +56,16 @@ pub trait Readable: Send + Sync + 'static {
     /// # Errors
     /// As [`Self::search`].
     fn term_statistics(&self, spec: &TermSpec, cancel: &Cancel) -> Result<TermStatistics, Failure>;
-    /// Fields of rows, in the order of `rows`.
+    /// Fields of rows as they are at `at`, in the order of `rows`.
     ///
     /// # Errors
     /// A row or field that the segment does not have.
-    fn fetch(&self, rows: &[RowIdx], fields: &[FieldId]) -> Result<RecordBatch, Failure>;
+    fn fetch(
+        &self,
+        rows: &[RowIdx],
+        fields: &[FieldId],
+        at: Timestamp,
+    ) -> Result<RecordBatch, Failure>;
     /// The length in bytes of a row's text, if that is known without reading it.
     fn text_bytes(&self, row: RowIdx, field: FieldId) -> Option<u64>;
 }
@@ -107,12 +112,12 @@ macro_rules! readable {
                 $checked(self, || <$segment>::term_statistics(self, spec, cancel))
             }
 
-            fn fetch(&self, rows: &[RowIdx], fields: &[FieldId]) -> Result<RecordBatch, Failure> {
+            fn fetch(&self, rows: &[RowIdx], fields: &[FieldId], at: Timestamp) -> Result<RecordBatch, Failure> {
                 if let Some(sealed) = self.sealed() {
                     let prefetcher = Prefetcher::default();
                     sealed.prefetch_vectors(rows, fields, &|ranges| prefetcher.prefetch(ranges));
                 }
-                $checked(self, || <$segment>::fetch(self, rows, fields))
+                $checked(self, || <$segment>::fetch(self, rows, fields, at))
             }
 
             fn text_bytes(&self, row: RowIdx, field: FieldId) -> Option<u64> {

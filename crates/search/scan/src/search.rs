@@ -149,14 +149,15 @@ async fn prepare_filter<S: Readable>(
         return Ok(0);
     }
     let segments = segments.to_vec();
+    let at = spec.at;
     let job = move || {
         let sealed: Vec<&SealedSegment> = segments.iter().filter_map(|it| it.sealed()).collect();
         read_files_of(&sealed, || {
             let left = sealed.iter().try_fold(SHORT_COST_MAX, |left, segment| {
-                left.checked_sub(segment.filter_cost(&filter)?)
+                left.checked_sub(segment.filter_cost(&filter, at)?)
             });
             if left.is_some_and(|left| left < SHORT_COST_MAX) {
-                sealed.iter().for_each(|it| it.prepare_filter(&filter));
+                sealed.iter().for_each(|it| it.prepare_filter(&filter, at));
             }
             Ok(left.unwrap_or(0))
         })

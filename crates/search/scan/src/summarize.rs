@@ -230,6 +230,7 @@ impl Steps {
                         Vec::new(),
                         plan.fetched_fields.clone(),
                         plan.fetched_inputs.clone(),
+                        self.query.spec.at,
                     );
                     Some(Box::pin(fetch).await?)
                 }
@@ -241,7 +242,7 @@ impl Steps {
             let step = move || {
                 let batch = match fetched {
                     Some(batch) => batch,
-                    None => segment.fetch(&rows, &plan.fetched_fields)?,
+                    None => segment.fetch(&rows, &plan.fetched_fields, query.spec.at)?,
                 };
                 let values = plan.matching.values(&query.inputs, &rows, &batch)?;
                 let row_ref = |row: RowIdx| RowRef {

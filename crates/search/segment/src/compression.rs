@@ -21,7 +21,7 @@ const CODEC_KEY: &str = "holdfast.compression";
 /// Whether the files of a new segment are compressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compression {
-    /// All values are stored as they are, so that release 0.6.0 can read them.
+    /// All values are stored as they are.
     Off,
     /// Columns are compressed if that saves enough to pay for the slower reads.
     Auto,

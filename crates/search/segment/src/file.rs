@@ -14,6 +14,7 @@
 //! | [`namespaces`] | the rows of each namespace                           |
 //! | [`centroids`] | the vectors that stand for a segment in searches      |
 //! | [`deletes`] | the deleted rows, and when they were deleted            |
+//! | [`updates`] | batches of updated values                               |
 
 pub(crate) mod arrow;
 pub(crate) mod blocks;
@@ -24,3 +25,4 @@ pub(crate) mod frame;
 pub(crate) mod keys;
 pub(crate) mod namespaces;
 pub(crate) mod ranged;
+pub(crate) mod updates;

@@ -19,6 +19,7 @@
 //! | [`ranges`]  | rules out all rows by the ranges of their values     |
 //! | [`dictionary`] | answers conditions without reading the rows       |
 //! | [`estimate`] | estimates what a filter will cost                   |
+//! | [`in_memory`] | filters rows in memory, with dictionaries and text indexes |
 //! | [`json`]    | extracts paths from JSON text                        |
 //! | [`spatial`] | evaluates conditions on geometries                   |
 //! | [`text`]    | looks for terms in texts                             |
@@ -27,6 +28,7 @@ mod calculation;
 pub(crate) mod dictionary;
 pub(crate) mod elements;
 pub(crate) mod estimate;
+pub(crate) mod in_memory;
 pub(crate) mod json;
 mod leaf;
 mod members;

@@ -5,11 +5,13 @@
 
 use std::sync::Arc;
 
+use arrow_array::UInt32Array;
 use arrow_array::{
     Array, ArrayRef, StringArray,
     builder::{BinaryBuilder, FixedSizeBinaryBuilder},
     cast::AsArray,
 };
+use arrow_select::take::take;
 use holdfast_index::Cancel;
 use holdfast_text::{FieldAnalyzer, MinHasher, term_frequencies};
 use holdfast_types::{
@@ -176,8 +178,16 @@ pub(crate) fn complete(
         let computed = steps.map(|(base, batch)| {
             let mut inputs = Vec::new();
             for id in by.into_iter().chain([function.input]) {
-                let stored = fields::column(&batch, schema, id)?;
-                inputs.push((id, source.compressed.decompress(id, stored)?));
+                let stored = source
+                    .compressed
+                    .decompress(id, fields::column(&batch, schema, id)?)?;
+                let rows = Vec::from_iter(0..batch.num_rows() as u32);
+                // Once a function reads a field, nothing updates it any more.
+                let updates = source.folding.updates.slice(base as u32);
+                let values = updates.gather(id, &rows, source.folding.kept_until, |rows| {
+                    Ok(take(&stored, &UInt32Array::from(rows.to_vec()), None)?)
+                });
+                inputs.push((id, values?));
             }
             let column = |id| Some(Arc::clone(&inputs.iter().find(|it| it.0 == id)?.1));
             // The offsets of an Arrow column have 32 bits.

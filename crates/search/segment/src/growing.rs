@@ -4,8 +4,8 @@
 //! writer ── append, delete ──> lock: key map, list of chunks
 //! reader ── one short lock ──> its own copy of the list, then no lock at all
 //! ```
-//! The rows of a chunk never change. The only thing that changes is the timestamp of a row's
-//! earliest delete, which is an atomic. A reader at timestamp T ignores deletes after T, and all
+//! The rows of a chunk never change: updates are kept beside them. The only thing in a chunk that
+//! changes is the timestamp of a row's earliest delete, which is an atomic. A reader at timestamp T ignores deletes after T, and all
 //! others were applied before it copied the list. So it sees exactly the rows that are visible at
 //! T, whatever the writer does at the same time.
 //!
@@ -33,7 +33,7 @@ use parking_lot::{RwLock, RwLockUpgradableReadGuard};
 
 pub use self::seal::{DEAD_ROWS_MIN, SealPlan, SealedRows, SegmentSize};
 use self::{chunk::Chunk, keys::KeyMap};
-use crate::{SegmentError, fields::ReadSchema};
+use crate::{SegmentError, Updates, fields::ReadSchema, updates::UpdatedRows};
 
 /// A growing segment. All methods take `&self`. There may be one writer at a time and any number of
 /// readers.
@@ -46,6 +46,7 @@ pub struct GrowingSegment {
     schema: Arc<CollectionSchema>,
     read_schema: ReadSchema,
     state: Arc<RwLock<State>>,
+    updates: UpdatedRows,
     /// The only rows that reads see, ascending, if this is [the view of a namespace](Self::in_namespace).
     only: Option<Vec<u32>>,
 }
@@ -88,6 +89,7 @@ impl GrowingSegment {
                 timestamps: None,
                 lsn: Lsn::default(),
             })),
+            updates: UpdatedRows::default(),
             only: None,
         }
     }
@@ -105,6 +107,7 @@ impl GrowingSegment {
             schema: Arc::clone(&self.schema),
             read_schema: ReadSchema::new(self.read_schema.get()),
             state: Arc::clone(&self.state),
+            updates: self.updates.clone(),
             only: Some(rows),
             ..*self
         })
@@ -152,13 +155,13 @@ impl GrowingSegment {
         self.state.read().deleted
     }
 
-    /// Memory that rows, timestamps, keys and 8-bit codes take, in bytes. 1-bit codes and
+    /// Memory that rows, timestamps, keys, updates and 8-bit codes take, in bytes. 1-bit codes and
     /// dictionaries reserve their own.
     #[must_use]
     pub fn bytes(&self) -> usize {
         let state = self.state.read();
         let codes: usize = state.chunks.iter().map(|chunk| chunk.codes_bytes()).sum();
-        state.bytes + state.keys.bytes() + codes
+        state.bytes + state.keys.bytes() + codes + self.updates.bytes()
     }
 
     /// Timestamps of the oldest and the newest row. `None` if the segment is empty.
@@ -270,6 +273,31 @@ impl GrowingSegment {
         drop(state);
         self.coalesce();
         Ok(())
+    }
+
+    /// Applies the updates of the keys that have a row here. The caller applies updates, deletes and
+    /// rows in the order of their timestamps. Returns whether any row was updated.
+    pub fn update(&self, updates: &Updates) -> bool {
+        let state = self.state.read();
+        let targets = updates
+            .keys()
+            .iter()
+            .enumerate()
+            .filter_map(|(position, key)| {
+                let row = state.keys.versions(key).next()?;
+                let (chunk, i) = locate(&state.chunks, row)?;
+                chunk.deleted(i).is_none().then_some((position, row))
+            });
+        let targets = Vec::from_iter(targets);
+        drop(state);
+        self.updates.add(updates, &targets);
+        !targets.is_empty()
+    }
+
+    /// Whether any row has been updated.
+    #[must_use]
+    pub fn has_updates(&self) -> bool {
+        !self.updates.is_empty()
     }
 
     /// Deletes the rows with these keys that are older than `ts`. Returns the number of rows that

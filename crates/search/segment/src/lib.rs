@@ -12,6 +12,7 @@
 //! | [`explain`]                  | what a search did in each segment                         |
 //! | [`growing`]                  | a segment in memory, to which rows are appended           |
 //! | [`sealed`]                   | a segment that is read from its files                     |
+//! | [`updates`]                  | new values for some fields of rows that exist             |
 //! | [`filter`]                   | finds the rows of a batch that satisfy a predicate        |
 //! | [`merge`]                    | compaction: merges several sealed segments into one       |
 //! | [`build`]                    | builds the index files of a sealed segment                |
@@ -38,7 +39,6 @@
 //! | `minhash`                    | searches over MinHash signatures                          |
 //! | `rows`                       | makes hits and ordered rows from row numbers              |
 //! | [`functions`]                | computes the fields that functions fill                   |
-//! | `new_features`               | which fields the previous release would misread           |
 //! | [`terms`]                    | the statistics of texts, for BM25                         |
 //! | `table`, `fields`, `vectors` | read columns by row number and field                      |
 //! | `sparse_column`              | the columns of sparse vectors                             |
@@ -69,7 +69,6 @@ pub mod merge_results;
 mod minhash;
 #[cfg(test)]
 mod model_tests;
-mod new_features;
 pub mod past_deletes;
 pub mod prefilter;
 pub mod query_vector;
@@ -85,6 +84,7 @@ pub mod terms;
 #[cfg(test)]
 mod text_tests;
 mod timestamps;
+pub mod updates;
 mod vectors;
 mod write;
 
@@ -107,7 +107,6 @@ pub use key_set::{KeyProbe, KeySet, deleted_rows, stored_columns};
 use merge::tests::{Merged, merge};
 pub use merge::{Destination, Merge, RetiredSource};
 pub use merge_results::{merge_fetched, merge_hit_lists, merge_hits, merge_rows};
-pub use new_features::new_features;
 pub use past_deletes::{PastDeletes, StoredDeletes};
 pub use prefilter::Prefilter;
 pub use query_vector::query_vector;
@@ -128,3 +127,5 @@ pub use summary::{
 };
 pub use terms::{TermSpec, TermStatistics};
 pub use timestamps::columns_at;
+pub use updates::{UpdateStats, Updates, UpdatesFile};
+pub use write::Files;

@@ -7,14 +7,15 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use holdfast_index::Cancel;
-use holdfast_types::{CollectionSchema, FileRole, PartitionId, Pk, Timestamp, TtlCutoff};
+use holdfast_types::{CollectionSchema, FieldId, FileRole, PartitionId, Pk, Timestamp, TtlCutoff};
 
 use crate::{
-    Compression, Scratch, SealedSegment, SegmentError, SegmentFile, SegmentFiles, file,
+    Compression, Files, Scratch, SealedSegment, SegmentError, SegmentFile, SegmentFiles, file,
     filter::ranges,
     functions,
     growing::DEAD_ROWS_MIN,
     table,
+    updates::Folding,
     vectors::VectorColumn,
     write::{self, Source, SourceRow},
 };
@@ -58,7 +59,7 @@ impl Merge {
     /// Chooses the rows of one new segment.
     ///
     /// Leaves out rows that were deleted at or before `drop_deleted_before`, and rows that have
-    /// expired. Other deleted rows are kept with the timestamps of their deletes, so
+    /// expired. Updates up to that timestamp are folded into the columns. Other deleted rows are kept with the timestamps of their deletes, so
     /// that the results of reads at timestamps from `drop_deleted_before` on do not change. Deletes
     /// that arrive later are not included. `schema` may be newer than the segments; then missing
     /// fields are filled, also by functions.
@@ -72,27 +73,51 @@ impl Merge {
         ttl_before: Option<TtlCutoff>,
         cancel: &Cancel,
     ) -> Result<Self, SegmentError> {
+        let until = (Some(drop_deleted_before), drop_deleted_before);
+        Self::choose(segments, until, schema, ttl_before, cancel)
+    }
+
+    /// Takes all rows of one segment, and folds its updates up to `folded_until` into the columns.
+    ///
+    /// # Errors
+    /// As [`Self::new`].
+    pub fn folding(
+        segment: &Arc<SealedSegment>,
+        folded_until: Timestamp,
+        schema: &Arc<CollectionSchema>,
+        cancel: &Cancel,
+    ) -> Result<Self, SegmentError> {
+        let segments = std::slice::from_ref(segment);
+        Self::choose(segments, (None, folded_until), schema, None, cancel)
+    }
+
+    fn choose(
+        segments: &[Arc<SealedSegment>],
+        (drop_deleted_before, folded_until): (Option<Timestamp>, Timestamp),
+        schema: &Arc<CollectionSchema>,
+        ttl_before: Option<TtlCutoff>,
+        cancel: &Cancel,
+    ) -> Result<Self, SegmentError> {
         let mut source_rows: Vec<SourceRow> = Vec::new();
         let mut dropped: Option<Timestamp> = None;
-        let TtlCutoff { written, field } = ttl_before.unwrap_or_default();
         for (source, segment) in (0_u32..).zip(segments) {
             cancel.check()?;
-            let unexpired = field.map(|(field, now)| segment.unexpired(field, now));
-            let unexpired = unexpired.transpose()?.flatten();
+            let unexpired = ttl_before
+                .map(|cutoff| segment.unexpired(cutoff))
+                .transpose()?;
             let mut deletes = segment.deletes().into_iter().peekable();
             for row in 0..segment.len() {
                 let row = row as u32;
                 let deleted = deletes.next_if(|(r, _)| *r == row).map(|(_, ts)| ts);
                 // Not counted in `dropped`: reads at earlier timestamps do not return expired rows
                 // either.
-                if written.is_some_and(|expired| segment.timestamp(row as usize) <= expired)
-                    || unexpired
-                        .as_ref()
-                        .is_some_and(|rows| !rows.get(row as usize))
+                if unexpired
+                    .as_ref()
+                    .is_some_and(|rows| !rows.get(row as usize))
                 {
                     continue;
                 }
-                if deleted.is_some_and(|ts| ts <= drop_deleted_before) {
+                if deleted.is_some() && deleted <= drop_deleted_before {
                     dropped = dropped.max(deleted);
                 } else {
                     source_rows.push(SourceRow {
@@ -116,8 +141,10 @@ impl Merge {
         });
         let sources = segments
             .iter()
-            .map(|segment| source(segment, schema, cancel))
+            .map(|segment| source(segment, schema, folded_until, cancel))
             .collect::<Result<Vec<_>, _>>()?;
+        let folded = sources.iter().map(|source| source.folding.last_folded());
+        let dropped = dropped.max(folded.max().filter(|ts| *ts > Timestamp::ZERO));
         Ok(Self {
             schema: Arc::clone(schema),
             sources,
@@ -138,7 +165,12 @@ impl Merge {
         let mut retired = Vec::new();
         let mut is_retired = vec![false; dead.len()];
         for (source, (dead, &rows)) in dead.into_iter().zip(&self.lengths).enumerate() {
-            if !may_retire(source) || !RetiredSource::pays_off(dead.len() as u64, rows as u64) {
+            // A retired segment would lack the updates that only delete logs have.
+            let is_updated = !self.sources[source].folding.updates.is_empty();
+            if is_updated
+                || !may_retire(source)
+                || !RetiredSource::pays_off(dead.len() as u64, rows as u64)
+            {
                 continue;
             }
             let mut deletes: Vec<_> = (0..rows as u32).map(|row| (row, Timestamp::ZERO)).collect();
@@ -246,8 +278,25 @@ impl Merge {
         self.parts.iter().map(|rows| rows.len() as u64).collect()
     }
 
-    /// The latest timestamp among the deletes whose rows were left out. A read at an earlier
-    /// timestamp may miss rows.
+    /// The fields with updates, if the only new segment has the rows of the only source in the same order.
+    /// All that was built from other fields then fits the new segment too. Otherwise `None`.
+    #[must_use]
+    pub fn only_changes(&self) -> Option<Vec<FieldId>> {
+        let ([source], [rows]) = (&self.sources[..], &self.parts[..]) else {
+            return None;
+        };
+        let is_same = rows.iter().map(|it| it.row as usize).eq(0..self.lengths[0]);
+        Some(source.folding.updates.fields()).filter(|fields| is_same && !fields.is_empty())
+    }
+
+    /// The timestamp of the earliest delete among the rows of a new segment.
+    #[must_use]
+    pub fn first_delete(&self, part: usize) -> Option<Timestamp> {
+        self.parts[part].iter().filter_map(|row| row.deleted).min()
+    }
+
+    /// The latest timestamp among the deletes whose rows were left out, and the updates that are folded.
+    /// A read at an earlier timestamp may miss rows or values.
     #[must_use]
     pub fn dropped(&self) -> Option<Timestamp> {
         self.dropped
@@ -261,13 +310,21 @@ impl Merge {
     pub fn write(
         &self,
         part: usize,
+        wanted: Files,
         scratch: Scratch<'_>,
         compression: Compression,
         cancel: &Cancel,
     ) -> Result<SegmentFiles, SegmentError> {
         let rows = self.parts.get(part).map_or(&[][..], Vec::as_slice);
         let (schema, sources) = (&self.schema, &self.sources);
-        let mut segment = write::write(Some(scratch), schema, sources, rows, compression, cancel)?;
+        let mut segment = write::write(
+            Some(scratch),
+            schema,
+            (sources, rows),
+            wanted,
+            compression,
+            cancel,
+        )?;
         if let (Some(bytes), Some(stats)) = (self.centroids.get(part), &mut segment.stats) {
             stats.bytes += bytes.len() as u64;
             segment
@@ -292,6 +349,7 @@ impl Merge {
 fn source(
     segment: &SealedSegment,
     schema: &CollectionSchema,
+    folded_until: Timestamp,
     cancel: &Cancel,
 ) -> Result<Source, SegmentError> {
     let vectors = schema
@@ -307,6 +365,12 @@ fn source(
         })
         .collect::<Result<_, SegmentError>>()?;
     let mut source = Source {
+        folding: Folding {
+            updates: segment.updates().clone(),
+            folded_until,
+            kept_until: Timestamp::MAX,
+            has_newer_fields: false,
+        },
         batches: segment.batches(),
         compressed: segment.compressed().clone(),
         vectors,

@@ -3,13 +3,16 @@
 //! With such a file, a copy of the segment permanently shows the rows of that earlier time. Only
 //! the rows' keys, deletes and timestamps are read.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use holdfast_types::{Namespace, Pk, PkList, Timestamp};
 
 use crate::{
-    DamagedSegment, SegmentFile,
+    DamagedSegment, SegmentError, SegmentFile, Updates, UpdatesFile,
     file::{self, blocks::damaged, keys::Keys},
     table,
+    updates::with_later_updates,
 };
 
 /// The keys and the deletes of a stored segment.
@@ -62,6 +65,21 @@ impl StoredDeletes {
         }
         let live = rows.zip(is_live).filter(|(_, is_live)| *is_live);
         live.map(|(row, _)| self.keys.get(row))
+    }
+
+    /// The Updates file of the segment with its updates up to `at`, or `None` if it has none by then.
+    /// `own` is its present file, which lacks `later`. `max_ts` is the timestamp of its newest row.
+    ///
+    /// # Errors
+    /// [`SegmentError::Damaged`] if `own` is damaged.
+    pub fn updates_at(
+        &self,
+        own: Option<&SegmentFile>,
+        later: &[Arc<Updates>],
+        max_ts: Timestamp,
+        at: Timestamp,
+    ) -> Result<Option<UpdatesFile>, SegmentError> {
+        with_later_updates((&self.keys, &self.deletes, max_ts), own, later, at)
     }
 
     /// Marks every row as deleted that is not visible at `at`. `later` are deletes that the file

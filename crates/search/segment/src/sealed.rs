@@ -1,8 +1,9 @@
 //! A segment that is read from its files.
 //!
-//! Rows never change, and are sorted by key, then timestamp. Only the set of deleted rows changes.
-//! It has the timestamp of each row's earliest delete, is first read from the Deletes file, and
-//! grows with [`SealedSegment::delete`].
+//! The files never change, and their rows are sorted by key, then timestamp. Two things are kept
+//! beside them: the deleted rows, with the timestamp of each one's earliest delete, and the updated
+//! values. Both are first read from files, and grow with [`SealedSegment::delete`] and
+//! [`SealedSegment::update`].
 //!
 //! | module       | what it does                                                |
 //! |--------------|-------------------------------------------------------------|
@@ -11,6 +12,7 @@
 //! | `ranged`     | segments whose files are read by ranges                     |
 //! | `slice`      | the rows of one namespace, as a segment of their own        |
 //! | `visibility` | the deleted rows, and which rows are visible at a timestamp |
+//! | `updates`    | applies updates to the rows                                 |
 //! | `indexes`    | opens index files, and evaluates conditions with them       |
 //! | `lookups`    | conditions whose rows are lists in a scalar index           |
 //! | `spatial`    | finds the candidates of spatial conditions in R-trees       |
@@ -53,6 +55,7 @@ mod slice;
 mod spatial;
 #[cfg(test)]
 mod tests;
+mod updates;
 mod vector_search;
 mod visibility;
 
@@ -84,10 +87,11 @@ use crate::{
     file::keys::Keys,
     filter::dictionary::Dictionaries,
     terms::TermCache,
+    updates::UpdatedRows,
     vectors::{LazyCodes, VectorColumn},
 };
 
-/// A sealed segment. Only its set of deleted rows can change.
+/// A sealed segment. Only its deletes and its updates can change.
 #[derive(Debug)]
 pub struct SealedSegment {
     core: Arc<Core>,
@@ -113,6 +117,8 @@ struct Core {
     keys: Keys,
     stats: SegmentStats,
     deletes: RwLock<Deletes>,
+    updates: UpdatedRows,
+    unresolved_updates: updates::UnresolvedUpdates,
     /// Cached term statistics for text searches.
     terms: TermCache,
     filters: FilterCache,
@@ -188,13 +194,15 @@ impl SealedSegment {
         self.core.deletes.read().len()
     }
 
-    /// Memory for the set of deleted rows, the answers to filters, and the heads of files
+    /// Memory for the deleted rows, the updated values, the answers to filters, and the heads of files
     /// that are read by ranges, in bytes. Dictionaries and codes reserve their own memory, and the
     /// segment's other data is in its files.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         let filters = FilterCache::bytes_max(self.len());
         self.core.deletes.read().bytes()
+            + self.core.updates.bytes()
+            + self.core.unresolved_updates.bytes()
             + filters
             + self.head_bytes()
             + self.core.compressed.memory_bytes()
@@ -374,7 +382,23 @@ impl Core {
         Ok(rows)
     }
 
-    fn gather(&self, field: FieldId, rows: &[u32]) -> Result<arrow_array::ArrayRef, SegmentError> {
+    /// The values that some rows have in a field at `at`.
+    fn gather(
+        &self,
+        field: FieldId,
+        rows: &[u32],
+        at: Timestamp,
+    ) -> Result<arrow_array::ArrayRef, SegmentError> {
+        self.updates
+            .gather(field, rows, at, |rows| self.gather_stored(field, rows))
+    }
+
+    /// The values of some rows in the files, without their updates.
+    fn gather_stored(
+        &self,
+        field: FieldId,
+        rows: &[u32],
+    ) -> Result<arrow_array::ArrayRef, SegmentError> {
         let schema = self.read_schema.get();
         match schema
             .field_by_id(field)

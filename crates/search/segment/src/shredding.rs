@@ -136,7 +136,7 @@ pub(crate) fn shred(keys: &[ShreddedKey], documents: &StringArray) -> Vec<ArrayR
 
 /// Calls `visit` with each key of an object and the JSON text of its value. Returns whether the
 /// document is a valid object.
-fn each_member<'d>(document: &'d str, visit: &mut dyn FnMut(&str, &'d str)) -> bool {
+pub(crate) fn each_member<'d>(document: &'d str, visit: &mut dyn FnMut(&str, &'d str)) -> bool {
     struct Members<'v, 'd>(&'v mut dyn FnMut(&str, &'d str));
 
     /// A key is copied only if it has escapes.

@@ -396,7 +396,8 @@ pub struct SegmentFile {
 
 impl SegmentFile {
     /// A new file, which is named after its role.
-    pub(crate) fn new(role: FileRole, bytes: Bytes) -> Self {
+    #[must_use]
+    pub fn new(role: FileRole, bytes: Bytes) -> Self {
         Self {
             role,
             name: role.to_string(),
@@ -426,6 +427,8 @@ pub struct SegmentStats {
     pub deleted_rows: u64,
     /// The deciles of each `Timestamptz` field. Only known when the segment is written.
     pub times: Vec<TimeDeciles>,
+    /// What the Updates file has, if there is one. Only known when the segment is written.
+    pub updates: Option<crate::UpdateStats>,
 }
 
 /// A segment as files, ready to be stored.

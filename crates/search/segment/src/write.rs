@@ -14,8 +14,12 @@ use holdfast_types::{
 
 use self::{columns_file::Scalars, vector_file::vector_file};
 use crate::{
-    Compression, SegmentError, SegmentFile, SegmentFiles, SegmentStats,
-    compression::CompressedColumns, fields, file, scratch::Scratch, sealed::SPARSE_INDEX_ROWS_MIN,
+    Compression, SegmentError, SegmentFile, SegmentFiles, SegmentStats, UpdatesFile,
+    compression::CompressedColumns,
+    fields, file,
+    scratch::Scratch,
+    sealed::SPARSE_INDEX_ROWS_MIN,
+    updates::{FileBuilder, Folding},
     vectors::VectorColumn,
 };
 
@@ -33,6 +37,17 @@ pub(crate) struct Source {
     pub(crate) compressed: CompressedColumns,
     /// For each vector field in schema order: its columns, each with the number of its first row.
     pub(crate) vectors: Vec<Vec<(usize, VectorColumn)>>,
+    /// The updates of the rows, which `batches` lack.
+    pub(crate) folding: Folding,
+}
+
+/// Which files of a new segment are written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Files {
+    /// All of them.
+    All,
+    /// All but the Vector files, for a segment that takes those of its only source.
+    WithoutVectors,
 }
 
 /// A row that is written to the new segment.
@@ -67,8 +82,8 @@ pub(crate) fn live_rows<'r>(
 pub(crate) fn write(
     scratch: Option<Scratch<'_>>,
     schema: &CollectionSchema,
-    sources: &[Source],
-    source_rows: &[SourceRow],
+    (sources, source_rows): (&[Source], &[SourceRow]),
+    wanted: Files,
     compression: Compression,
     cancel: &Cancel,
 ) -> Result<SegmentFiles, SegmentError> {
@@ -102,7 +117,8 @@ pub(crate) fn write(
         FileRole::Columns,
         scalars.file(scratch, schema, compression, cancel)?,
     );
-    for (place, field) in schema.vectors().enumerate() {
+    let vectors = schema.vectors().filter(|_| wanted == Files::All);
+    for (place, field) in vectors.enumerate() {
         cancel.check()?;
         let packs = packs_terms && is_output_of_bm25(schema, field.id);
         let written = vector_file(scratch, (field, place), sources, source_rows, packs, cancel)?;
@@ -120,7 +136,12 @@ pub(crate) fn write(
         files.push(SegmentFile::new(role, bytes));
     }
     files.extend(namespaces.map(|bytes| SegmentFile::new(FileRole::Namespaces, bytes)));
+    let updates = updates_file(schema, sources, source_rows)?.map(|file| {
+        files.push(SegmentFile::new(FileRole::Updates, file.bytes));
+        file.stats
+    });
     let stats = SegmentStats {
+        updates,
         rows: source_rows.len() as u64,
         bytes: files.iter().map(|f| f.bytes.len() as u64).sum(),
         saved_bytes,
@@ -135,6 +156,29 @@ pub(crate) fn write(
         files,
         stats: Some(stats),
     })
+}
+
+/// The Updates file with the updates of these rows that are not folded, if there are any.
+fn updates_file(
+    schema: &CollectionSchema,
+    sources: &[Source],
+    source_rows: &[SourceRow],
+) -> Result<Option<UpdatesFile>, SegmentError> {
+    let mut new_rows: Vec<Vec<Option<u32>>> = vec![Vec::new(); sources.len()];
+    for (new, SourceRow { source, row, .. }) in (0..).zip(source_rows) {
+        if !sources[*source as usize].folding.updates.is_empty() {
+            let own = &mut new_rows[*source as usize];
+            own.resize(own.len().max(*row as usize + 1), None);
+            own[*row as usize] = Some(new);
+        }
+    }
+    let mut file = FileBuilder::default();
+    for (source, new_rows) in sources.iter().zip(new_rows) {
+        source
+            .folding
+            .keep(&mut file, schema, |row| *new_rows.get(row as usize)?)?;
+    }
+    file.finish()
 }
 
 fn is_output_of_bm25(schema: &CollectionSchema, field: FieldId) -> bool {

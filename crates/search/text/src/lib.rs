@@ -49,5 +49,4 @@ pub use params::InvalidAnalyzer;
 pub use query_stop_words::{QUERY_STOP_WORDS, QueryStopWords};
 pub use terms::{term_frequencies, term_id};
 pub use token::Token;
-pub use tokenizers::{has_multilingual, is_multilingual};
 pub use version::Version;

@@ -15,7 +15,6 @@ mod runs;
 use std::ops::Range;
 
 pub(crate) use self::dictionaries::{Chinese, DEFAULT_DICTIONARY};
-pub use self::multilingual::{has_multilingual, is_multilingual};
 use self::{
     dictionaries::AnyLanguage,
     languages::ByLanguage,

@@ -438,7 +438,7 @@ impl Model {
                 if !view.may_have_gap {
                     view.from = view.from.max(registers.began(write));
                 } else if row.is_some_and(|row| row.note != row.serial) {
-                    // A partial upsert logs the whole row, whose write may be in the gap.
+                    // An update may log the whole row, whose write may be in the gap.
                     continue;
                 }
                 view.including.extend(self.atomic.borrow().get(&write));
@@ -527,7 +527,7 @@ impl Model {
             .get(&row.serial)
             .ok_or_else(|| format!("nobody wrote {row:?}"))?;
         let mut expected = Row::new(row.key, row.serial, written);
-        // A note comes from a partial upsert, unless its serial number belongs to a write of whole
+        // A note comes from an update, unless its serial number belongs to a write of whole
         // rows.
         if !fields.contains_key(&row.note) {
             expected.note = row.note;

@@ -5,9 +5,11 @@ use std::{collections::BTreeMap, ops::Range};
 use anyhow::{Context as _, bail, ensure};
 use holdfast_proto::{
     kv::pair,
+    milvus::milvus::{FieldChange, field_change::Operation},
     milvus::schema::{
-        CollectionSchema, DataType, FieldData, FieldSchema, FloatArray, JsonArray, LongArray,
-        ScalarField, StringArray, VectorField, field_data::Field, scalar_field::Data, vector_field,
+        CollectionSchema, DataType, FieldData, FieldSchema, FloatArray, IDs, JsonArray, LongArray,
+        ScalarField, StringArray, VectorField, field_data::Field, i_ds::IdField,
+        scalar_field::Data, vector_field,
     },
 };
 use holdfast_types::{
@@ -45,7 +47,7 @@ pub struct Row {
     pub key: i64,
     /// The serial number of the write that produced the row.
     pub serial: i64,
-    /// Equal to `serial`, or the serial number of a later partial upsert.
+    /// Equal to `serial`, or the serial number of a later update or partial upsert.
     pub note: i64,
     /// A text.
     pub text: String,
@@ -235,6 +237,23 @@ pub(crate) fn has_text(bytes: &[u8]) -> bool {
         at += 4;
     }
     false
+}
+
+/// The primary keys of these rows, as an update names them.
+pub(crate) fn primary_keys(keys: &[i64]) -> IDs {
+    let data = ids_of(keys);
+    IDs {
+        id_field: Some(IdField::IntId(LongArray { data })),
+    }
+}
+
+/// What an update does to a field.
+pub(crate) fn change(field: &str, operation: Operation, operand: i64) -> FieldChange {
+    FieldChange {
+        field_name: field.to_owned(),
+        operation: operation.into(),
+        json_value: operand.to_string(),
+    }
 }
 
 /// The columns of a write, whose rows all have the same fields.

@@ -249,6 +249,7 @@ impl Nodes {
                 view: view.clone(),
                 rows: part.iter().map(|h| h.row).collect(),
                 fields: vec![rows::ID, rows::NUMBER],
+                at: ts,
             };
             if part.is_empty() {
                 continue;

@@ -388,6 +388,7 @@ impl Nodes {
                         .collect()
                 }),
                 rows: Some(rows::batch(&meta.schema, &rows)),
+                updates: None,
             })
             .collect();
         Ok(WriteRequest {
@@ -422,6 +423,7 @@ impl Nodes {
                         .map(|key| rows::pk(&meta.schema, key))
                         .collect::<PkList>(),
                 ),
+                updates: None,
             })
             .collect();
         let request = WriteRequest {
@@ -479,6 +481,7 @@ impl Nodes {
                     parts: 1,
                     retires_sources: false,
                     division: None,
+                    only_folds_updates: false,
                 };
                 self.worker.compact(job).await?;
             }
@@ -500,6 +503,7 @@ impl Nodes {
                 parts: 1,
                 retires_sources: false,
                 division: None,
+                only_folds_updates: false,
             };
             self.worker.compact(job).await?;
         }

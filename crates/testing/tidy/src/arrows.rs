@@ -112,7 +112,7 @@ pub const ARROWS: &[(&str, &str)] = &[
     // `segment` and `index` for the search that is sent out and the hits that are merged, `row-files` for
     // imports. Never storage or the log.
     ("proxy", "crypto members types text expr index segment runtime proto meta access jobs node-api models \
-        row-files admission ranking rewrite"),
+        row-files admission ranking history rewrite"),
     // REST over the public gRPC service. It knows neither the proxy nor any data.
     ("rest", "types runtime proto"),
     ("testkit", "types expr index segment runtime proto meta wal storage node-api members \

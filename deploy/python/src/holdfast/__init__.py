@@ -7,6 +7,7 @@ from holdfast.errors import AdminError, IncompleteError, WriteError
 from holdfast.milvus_lite import replace_milvus_lite
 from holdfast.searches import Hits, search
 from holdfast.server import Server, ServerError
+from holdfast.updates import Updated, update
 
 __all__ = [
     "Admin",
@@ -15,10 +16,12 @@ __all__ = [
     "IncompleteError",
     "Server",
     "ServerError",
+    "Updated",
     "WriteError",
     "insert",
     "path_of_binary",
     "replace_milvus_lite",
     "search",
+    "update",
     "upsert",
 ]

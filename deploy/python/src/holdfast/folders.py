@@ -38,6 +38,8 @@ class FileOptions(ImportOptions, total=False):
     sync: bool
     yes: bool
     clear_missing: bool
+    update_only: bool
+    set: dict[str, Any]
     documents: bool
     passage_tokens: int
     reading: int
@@ -102,6 +104,8 @@ def _flags(options: Mapping[str, Any]) -> Iterator[str]:
             yield "--no-gitignore"
         elif value is None or isinstance(value, bool):
             yield from [flag] if value else []
+        elif name == "set":
+            yield from (f"{flag}={key}={json.dumps(item)}" for key, item in value.items())
         elif isinstance(value, Mapping):
             yield from (f"{flag}={key}={item}" for key, item in value.items())
         elif isinstance(value, (list, tuple)):

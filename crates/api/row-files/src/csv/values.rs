@@ -1,10 +1,10 @@
 //! The values of a CSV file as JSON.
 
-use holdfast_types::VectorType;
-use holdfast_types::{Category, FieldSchema};
-use serde_json::Value;
+use holdfast_types::{Category, FieldSchema, VectorType};
+use serde_json::{Number, Value};
 
 use super::{
+    KeyType,
     literal::{as_json, as_typed_json},
     records::Cell,
 };
@@ -27,13 +27,13 @@ impl Null<'_> {
     }
 }
 
-/// Adds a value to the text of a row.
+/// Adds a value to the text of a row. `key_type` is the type of a dynamic key, if that is known.
 ///
 /// # Errors
 /// Returns the problem, to be appended to an error message.
 pub(super) fn write(
     row: &mut String,
-    target: Target<'_>,
+    (target, key_type): (Target<'_>, Option<KeyType>),
     cell: Cell<'_>,
     null: Null<'_>,
 ) -> Result<(), String> {
@@ -52,7 +52,15 @@ pub(super) fn write(
             row.push_str(&as_typed_json(if is_null { "null" } else { text }, 2)?);
             return Ok(());
         }
-        // Nothing says which type a dynamic key has, so it is text, as in Milvus.
+        Target::DynamicKey if let Some(key_type) = key_type => {
+            row.push_str(&if is_null {
+                "null".to_owned()
+            } else {
+                key_value(text, key_type)?
+            });
+            return Ok(());
+        }
+        // Any other dynamic key is text, as in Milvus.
         Target::DynamicKey | Target::Nothing => {
             push_text(false);
             return Ok(());
@@ -75,6 +83,31 @@ pub(super) fn write(
         Category::Json | Category::Array | Category::Vector => row.push_str(&as_json(text)?),
     }
     Ok(())
+}
+
+/// The JSON of a dynamic key's value, which must have this type.
+fn key_value(text: &str, key_type: KeyType) -> Result<String, String> {
+    let (value, expected) = match key_type {
+        KeyType::Json => return Ok(as_json(text)?.to_string()),
+        KeyType::Bool => (
+            text.to_ascii_lowercase().parse().ok().map(Value::Bool),
+            "true or false",
+        ),
+        KeyType::Number => {
+            let number = text
+                .parse()
+                .ok()
+                .or_else(|| Number::from_f64(text.parse().ok()?));
+            (number.map(Value::Number), "numbers")
+        }
+    };
+    let problem = || {
+        format!(
+            "stored rows have {expected} there, but this one has {}. Correct it, or import JSON Lines to mix types",
+            shown(text)
+        )
+    };
+    value.map(|it| it.to_string()).ok_or_else(problem)
 }
 
 /// The JSON of a vector that is not written as a list.

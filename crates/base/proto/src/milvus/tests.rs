@@ -9,13 +9,14 @@ use prost_types::{DescriptorProto, FileDescriptorSet, field_descriptor_proto::Ty
 use super::{common::ImmutableMessage, feder, milvus, msg::MsgPosition, schema};
 
 /// Maps that occur only in requests, so only Holdfast reads them.
-const OF_REQUESTS: [&str; 10] = [
+const OF_REQUESTS: [&str; 11] = [
     "common.OperationMetrics.collection_metrics",
     "common.SearchAggregationSpec.metrics",
     "milvus.DeleteRequest.expr_template_values",
     "milvus.QueryRequest.expr_template_values",
     "milvus.SearchRequest.expr_template_values",
     "milvus.SubSearchRequest.expr_template_values",
+    "milvus.UpdateRequest.filter_values",
     "milvus.UpdateResourceGroupsRequest.resource_groups",
     "schema.FunctionChainExpr.params",
     "schema.FunctionChainOp.params",

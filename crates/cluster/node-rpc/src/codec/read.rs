@@ -195,20 +195,32 @@ impl WireMessage for NodeFetch {
     type Wire = pb::FetchRequest;
 
     fn into_wire(self) -> Result<pb::FetchRequest, Failure> {
-        let Self { view, rows, fields } = self;
+        let Self {
+            view,
+            rows,
+            fields,
+            at,
+        } = self;
         Ok(pb::FetchRequest {
             view: Some(view.into_wire()?),
             rows: Some(rows.into_wire()?),
             fields: fields.into_iter().map(|f| f.0).collect(),
+            at: (at != Timestamp::MAX).then_some(at.0),
         })
     }
 
     fn from_wire(wire: pb::FetchRequest) -> Result<Self, Malformed> {
-        let pb::FetchRequest { view, rows, fields } = wire;
+        let pb::FetchRequest {
+            view,
+            rows,
+            fields,
+            at,
+        } = wire;
         Ok(Self {
             view: required("view", view)?,
             rows: required("rows", rows)?,
             fields: fields.into_iter().map(FieldId).collect(),
+            at: at.map_or(Timestamp::MAX, Timestamp),
         })
     }
 

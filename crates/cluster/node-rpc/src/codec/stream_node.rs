@@ -99,12 +99,14 @@ impl WireMessage for WritePart {
             partition,
             rows,
             deletes,
+            updates,
         } = self;
         Ok(pb::WritePart {
             shard,
             partition: partition.0,
             rows: rows.map(WireMessage::into_wire).transpose()?,
             deletes: deletes.map(WireMessage::into_wire).transpose()?,
+            updates: updates.map(WireMessage::into_wire).transpose()?,
         })
     }
 
@@ -114,12 +116,14 @@ impl WireMessage for WritePart {
             partition,
             rows,
             deletes,
+            updates,
         } = wire;
         Ok(Self {
             shard,
             partition: PartitionId(partition),
             rows: optional("rows", rows)?,
             deletes: optional("deletes", deletes)?,
+            updates: optional("updates", updates)?,
         })
     }
 }

@@ -57,6 +57,7 @@ impl WireMessage for CompactionJob {
             parts,
             retires_sources,
             division,
+            only_folds_updates,
         } = self;
         Ok(pb::CompactionJob {
             collection: shard.collection.0,
@@ -68,6 +69,7 @@ impl WireMessage for CompactionJob {
             parts,
             retires_sources,
             division,
+            only_folds_updates,
         })
     }
 
@@ -81,6 +83,7 @@ impl WireMessage for CompactionJob {
             parts,
             retires_sources,
             division,
+            only_folds_updates,
             ttl_field,
         } = wire;
         Ok(Self {
@@ -94,6 +97,7 @@ impl WireMessage for CompactionJob {
             parts,
             retires_sources,
             division,
+            only_folds_updates,
         })
     }
 }

@@ -95,6 +95,7 @@ async fn ask_worker(worker: &dyn Worker) -> Vec<String> {
         parts: 0,
         retires_sources: false,
         division: None,
+        only_folds_updates: false,
     };
     vec![
         debug(&worker.build_index(build).await),

@@ -103,6 +103,7 @@ async fn a_caller_catches_up_with_its_node_even_after_a_failed_call() {
         parts: 1,
         retires_sources: false,
         division: None,
+        only_folds_updates: false,
     };
     let worker = remote.worker(&process.address());
     let before = early.snapshot().revision();

@@ -65,6 +65,7 @@ pub(super) fn write() -> WriteRequest {
             partition: PartitionId(2),
             rows: Some(EncodedRows::encode(batch()).unwrap()),
             deletes: Some(PkList::Int(vec![4])),
+            updates: None,
         }],
     }
 }
@@ -180,6 +181,7 @@ pub(super) fn fetch() -> NodeFetch {
         view: view(),
         rows: vec![row(3)],
         fields: vec![FieldId(100)],
+        at: Timestamp::MAX,
     }
 }
 

@@ -436,6 +436,7 @@ async fn rows_are_fetched_in_the_requested_order_from_any_node() {
         view: world.view(),
         rows,
         fields: vec![FieldId(100)],
+        at: Timestamp::MAX,
     };
     let fetched = world.routes.fetch(fetch(wanted.iter().map(row).collect()));
     let fetched = fetched.await.unwrap();

@@ -39,6 +39,7 @@ impl StreamRouter {
             view: restrict(&fetch.view, only),
             rows: places.iter().map(|place| fetch.rows[*place]).collect(),
             fields: fetch.fields.clone(),
+            at: fetch.at,
         };
         let shards_of = |places: &[usize]| -> Vec<u32> {
             let wanted: BTreeSet<u32> = places.iter().map(|place| shards[*place]).collect();

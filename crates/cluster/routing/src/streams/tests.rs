@@ -364,6 +364,7 @@ impl World {
                 partition: PartitionId(1),
                 rows: None,
                 deletes: None,
+                updates: None,
             }],
         }
     }
@@ -538,6 +539,7 @@ async fn hits_are_fetched_from_the_present_owner_of_their_shard() {
         view: search.view,
         rows: hits[0].iter().map(|hit| hit.row).collect(),
         fields: Vec::new(),
+        at: Timestamp::MAX,
     };
     let rows = world.routes.fetch(fetch).await.unwrap();
     let segments = arrow_array::Int64Array::from(vec![100, 101, 102]);
@@ -553,6 +555,7 @@ async fn fetch_what_was_found(world: &World) {
         view: search.view,
         rows: vec![found[2], found[0], found[1]],
         fields: Vec::new(),
+        at: Timestamp::MAX,
     };
     let rows = world.routes.fetch(fetch).await.unwrap();
     let segments = rows.column(0);

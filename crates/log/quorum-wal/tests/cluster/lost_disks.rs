@@ -193,6 +193,7 @@ async fn a_channel_continues_after_lost_records_and_query_nodes_reload() {
             partition: meta.partitions[0].id,
             rows: (!rows.is_empty()).then(|| rows::batch(&meta.schema, rows)),
             deletes: (!deletes.is_empty()).then(|| PkList::Int(deletes.collect())),
+            updates: None,
         }],
     };
     let querying = Shutdown::new();

@@ -77,6 +77,7 @@ fn write(meta: &CollectionMeta, key: i64) -> WriteRequest {
             partition: meta.partitions[0].id,
             rows: Some(rows::batch(&meta.schema, &[(key, key)])),
             deletes: None,
+            updates: None,
         }],
     }
 }

@@ -1,5 +1,8 @@
 //! A record that is ready for the log, except for its timestamp.
 
+use std::borrow::Borrow;
+
+use arrow_array::RecordBatch;
 use bytes::Bytes;
 use holdfast_crypto::DataKey;
 use holdfast_proto::persisted::record as pb;
@@ -7,12 +10,40 @@ use holdfast_types::{CollectionId, FieldId, Namespace, PkList, Timestamp};
 use prost::Message;
 
 use super::{
-    ImportRecord, Receipt, WritePart,
+    EncodedRows, ImportRecord, Receipt, WritePart,
     encrypted::{self, TimestampSigner},
 };
 
 /// Stands for the timestamp until it is known. It must not be 0, which protobuf leaves out.
 pub(super) const NO_TIMESTAMP: u64 = u64::MAX;
+
+/// How many rows a write changes in each way.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct WriteCounts {
+    /// The rows that it writes whole.
+    pub rows: u64,
+    /// The keys that it deletes in parts without rows.
+    pub deletes: u64,
+    /// The rows that it updates.
+    pub updates: u64,
+}
+
+impl WriteCounts {
+    /// Counts what these parts change.
+    #[must_use]
+    pub fn of<Rows: Borrow<RecordBatch>>(parts: &[WritePart<Rows>]) -> Self {
+        let count = |batch: &Rows| batch.borrow().num_rows() as u64;
+        let mut counts = Self::default();
+        for part in parts {
+            match &part.rows {
+                Some(rows) => counts.rows += count(rows),
+                None => counts.deletes += part.deletes.as_ref().map_or(0, PkList::len) as u64,
+            }
+            counts.updates += part.updates.as_ref().map_or(0, count);
+        }
+        counts
+    }
+}
 
 /// An encoded record without its timestamp.
 ///
@@ -23,8 +54,7 @@ pub struct EncodedRecord {
     bytes: Vec<u8>,
     /// Where the eight bytes of the timestamp are.
     timestamp_at: usize,
-    /// For a write, the number of rows and the number of deleted keys in parts without rows.
-    counts: (u64, u64),
+    counts: WriteCounts,
     /// Authenticates the timestamp of an encrypted record. `None` if the record is not encrypted.
     signer: Option<Box<TimestampSigner>>,
 }
@@ -53,20 +83,14 @@ impl EncodedRecord {
         parts: &[WritePart],
         encryption: Option<(&DataKey, FieldId)>,
     ) -> Self {
-        let mut counts = (0, 0);
-        for part in parts {
-            match &part.rows {
-                Some(rows) => counts.0 += rows.num_rows() as u64,
-                None => counts.1 += part.deletes.as_ref().map_or(0, PkList::len) as u64,
-            }
-        }
+        let counts = WriteCounts::of(parts);
+        let bytes =
+            |rows: &Option<EncodedRows>| rows.as_ref().map_or_default(|it| it.bytes().clone());
         let parts = parts.iter().map(|part| pb::Part {
             shard: part.shard,
             partition: part.partition.0,
-            rows: part
-                .rows
-                .as_ref()
-                .map_or_else(Bytes::new, |rows| rows.bytes().clone()),
+            rows: bytes(&part.rows),
+            updates: bytes(&part.updates),
             deletes: part.deletes.as_ref().map(encode_keys),
             delete_partition: None,
         });
@@ -127,12 +151,16 @@ impl EncodedRecord {
     }
 
     fn new(body: pb::record::Body) -> Self {
-        Self::encode(&pb::Record { body: Some(body) }, (0, 0), None)
+        Self::encode(
+            &pb::Record { body: Some(body) },
+            WriteCounts::default(),
+            None,
+        )
     }
 
     fn encode(
         record: &pb::Record,
-        counts: (u64, u64),
+        counts: WriteCounts,
         encryption: Option<(&DataKey, FieldId)>,
     ) -> Self {
         let (bytes, signer) = match encryption {

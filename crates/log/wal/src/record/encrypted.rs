@@ -11,13 +11,16 @@ use holdfast_proto::persisted::record::{self as pb, record::Body};
 use holdfast_types::{CollectionId, FieldId, PartitionId, ShardId, Timestamp};
 use prost::{Message, encode_length_delimiter, length_delimiter_len};
 
-use super::{Receipt, Record, RecordError, decode_receipt, encoded::NO_TIMESTAMP, without_changes};
+use super::{
+    Receipt, Record, RecordError, WriteCounts, decode_receipt, encoded::NO_TIMESTAMP,
+    without_changes,
+};
 
 /// The first byte of an encrypted write: field 6 of `Record`.
 const WRITE_TAG: u8 = 0x32;
 /// The first byte of an encrypted import: field 7 of `Record`.
 const IMPORT_TAG: u8 = 0x3a;
-/// The tag of `record`, the last field of `Encrypted`.
+/// The tag of `record` in `Encrypted`, which is written last.
 const RECORD_TAG: u8 = 0x6a;
 
 /// An encrypted write or import. Its timestamp, collection and shards are readable without the key.
@@ -55,7 +58,11 @@ impl TimestampSigner {
 pub(super) fn encrypt(
     key: &DataKey,
     plain: &pb::Record,
-    (rows, deletes): (u64, u64),
+    WriteCounts {
+        rows,
+        deletes,
+        updates,
+    }: WriteCounts,
     next_field: FieldId,
 ) -> (Vec<u8>, TimestampSigner) {
     let mut message = pb::Encrypted {
@@ -64,6 +71,7 @@ pub(super) fn encrypt(
         next_field: next_field.0,
         rows,
         deletes,
+        updates,
         ..pb::Encrypted::default()
     };
     let mut shards = BTreeSet::new();
@@ -226,11 +234,20 @@ impl EncryptedRecord {
         FieldId(self.message.next_field)
     }
 
-    /// Returns, for a write, the number of rows and the number of deleted keys in parts without
-    /// rows.
+    /// How many rows the record changes, if it is a write.
     #[must_use]
-    pub fn counts(&self) -> (u64, u64) {
-        (self.message.rows, self.message.deletes)
+    pub fn counts(&self) -> WriteCounts {
+        let pb::Encrypted {
+            rows,
+            deletes,
+            updates,
+            ..
+        } = *self.message;
+        WriteCounts {
+            rows,
+            deletes,
+            updates,
+        }
     }
 
     /// The record's receipt, still encrypted, if it has one.

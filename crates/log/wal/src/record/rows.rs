@@ -55,6 +55,12 @@ impl EncodedRows {
     }
 }
 
+impl std::borrow::Borrow<RecordBatch> for EncodedRows {
+    fn borrow(&self) -> &RecordBatch {
+        self
+    }
+}
+
 impl Deref for EncodedRows {
     type Target = RecordBatch;
 

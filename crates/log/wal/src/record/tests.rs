@@ -51,12 +51,14 @@ fn parts() -> Vec<WritePart> {
             partition: PartitionId(3),
             rows: Some(encoded(rows(&[1, 2, 3]))),
             deletes: Some(PkList::Int(vec![1, 2, 3])),
+            updates: None,
         },
         WritePart {
             shard: 2,
             partition: PartitionId(3),
             rows: None,
             deletes: Some(PkList::Str(vec!["a".into(), "".into()])),
+            updates: None,
         },
     ]
 }
@@ -136,6 +138,19 @@ fn a_batch_without_rows_and_a_part_without_rows_stay_different() {
     );
 }
 
+#[test]
+fn a_part_with_updates_is_read_back_and_counted() {
+    let parts = vec![WritePart {
+        shard: 1,
+        partition: PartitionId(3),
+        rows: None,
+        deletes: None,
+        updates: Some(encoded(rows(&[4, 5]))),
+    }];
+    assert_eq!(WriteCounts::of(&parts).updates, 2);
+    assert_eq!(Record::decode(payload(&parts)).unwrap(), write(parts));
+}
+
 /// The length before the timestamp takes one byte in a short record and up to four in a long one.
 #[test]
 fn the_timestamp_gets_to_its_place_in_records_of_all_sizes() {
@@ -145,6 +160,7 @@ fn the_timestamp_gets_to_its_place_in_records_of_all_sizes() {
             partition: PartitionId(0),
             rows: None,
             deletes: Some(PkList::Int(vec![-1; keys])),
+            updates: None,
         };
         let record = EncodedRecord::write(CollectionId(5), REQUEST, std::slice::from_ref(&part));
         let size = record.len();
@@ -173,6 +189,7 @@ fn records_of_the_first_release_are_read_and_written_unchanged() {
                 partition: part.partition,
                 rows: part.rows.map(encoded),
                 deletes: part.deletes,
+                updates: None,
             })
             .collect();
         let rows = parts.iter().flat_map(|part| &part.rows);
@@ -303,7 +320,12 @@ fn an_encrypted_record_hides_its_rows_and_notices_any_change() {
     assert!(Record::decode(payload.clone()).is_err());
     assert_eq!(Record::timestamp_of(payload.clone()).unwrap(), TS);
     let outside = EncryptedRecord::parse(&payload).unwrap().unwrap();
-    assert_eq!((outside.counts(), outside.shards().count()), ((3, 2), 2));
+    let counts = WriteCounts {
+        rows: 3,
+        deletes: 2,
+        updates: 0,
+    };
+    assert_eq!((outside.counts(), outside.shards().count()), (counts, 2));
     assert_eq!(decrypt(&payload).unwrap(), write(parts()));
     for at in 0..payload.len() {
         let mut changed = payload.to_vec();

@@ -312,8 +312,14 @@ fn undone(
     } else {
         "are back"
     };
+    let is_update = undo.delete_id().is_ok_and(|id| id.is_update);
+    let event = if is_update {
+        "the update changed"
+    } else {
+        "the delete removed"
+    };
     format!(
-        "the delete removed {} of {}.{}\n  {deleted} {back}\n  {changed} were written or deleted again since, and stay as they are\n",
+        "{event} {} of {}.{}\n  {deleted} {back}\n  {changed} were written or deleted again since, and stay as they are\n",
         counted(deleted + changed, "row"),
         undo.database,
         undo.collection
@@ -346,12 +352,17 @@ fn history(name: &str, History { from, to, events }: &History, commands: &Comman
         table.row([utc(event.timestamp), event.what.clone(), just_before(event)]);
     }
     table.print(&mut text, "nothing was dropped, altered or deleted");
-    let mut heading = "\nto undo a delete:\n";
-    for event in events {
-        if let Some(id) = event.delete() {
-            text += std::mem::take(&mut heading);
-            let undo = commands.line(format!("restore rows {} --undo-delete {id}", operand(name)));
-            text += &format!("  {}  {undo}\n", utc(event.timestamp));
+    for (is_update, what, flag) in [
+        (false, "a delete", "--undo-delete"),
+        (true, "an update", "--undo-update"),
+    ] {
+        let mut heading = format!("\nto undo {what}:\n");
+        for event in events {
+            if let Some(id) = event.delete().filter(|id| id.is_update == is_update) {
+                text += &std::mem::take(&mut heading);
+                let undo = commands.line(format!("restore rows {} {flag} {id}", operand(name)));
+                text += &format!("  {}  {undo}\n", utc(event.timestamp));
+            }
         }
     }
     text

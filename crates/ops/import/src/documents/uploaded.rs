@@ -178,7 +178,12 @@ pub fn cut_here(name: &str, mut file: Seekable, reading: u32, tokens: usize) -> 
     let mut builder = runtime::Builder::new_multi_thread();
     let runtime = builder.worker_threads(1).enable_all().build()?;
     let _entered = runtime.enter();
-    let cut = write_rows(name, &reader.read(&bytes, format)?, io::stdout())?;
+    let cut = write_rows(
+        name,
+        &reader.read(&bytes, format)?,
+        &std::collections::BTreeMap::new(),
+        io::stdout(),
+    )?;
     Ok(writeln!(io::stderr(), "{}", serde_json::to_string(&cut)?)?)
 }
 

@@ -32,6 +32,8 @@ const DELETED_ROWS_MAX: usize = 1_000;
 /// Maximum number of rows in a write that reads the stored ones, which may be much larger than those
 /// of the files.
 const MERGED_ROWS_MAX: usize = 256;
+/// Like [`MERGED_ROWS_MAX`], for a partial upsert that calls no model.
+const UPDATED_ROWS_MAX: usize = 2_048;
 const STOPPED: &str = "the import has stopped, and continues when you run it again";
 
 /// The call that writes a row.
@@ -40,8 +42,14 @@ enum Call {
     Insert,
     /// An insert of rows that are merged with the stored ones.
     Rewrite,
-    /// A partial upsert that has only these texts, so that the others keep their vectors.
-    Update(Inputs),
+    /// An insert of new rows that are merged with their origins.
+    Inherit,
+    /// A partial upsert that has only these texts, so that the others keep their vectors. It has the
+    /// partition key only if that changes.
+    Update {
+        texts: Inputs,
+        moves: bool,
+    },
 }
 
 impl Comparison<'_> {
@@ -97,6 +105,12 @@ impl Comparison<'_> {
         Ok(changes)
     }
 
+    /// Whether a row follows the files to another partition key. It does if they say what the whole
+    /// collection has.
+    fn moves_rows(&self) -> bool {
+        self.is_sync || self.passages.is_some()
+    }
+
     fn announce(&self, base: MsgBase) -> MsgBase {
         space::announce(base, self.rows_left.get(), self.planned, self.options)
     }
@@ -109,7 +123,7 @@ impl Comparison<'_> {
     }
 
     /// Writes the rows of a piece, and returns those whose texts a model refuses.
-    fn write_piece(
+    pub(super) fn write_piece(
         &self,
         compared: &Compared<'_>,
         arrays: &Arrays,
@@ -122,10 +136,18 @@ impl Comparison<'_> {
         for (row, action) in (0..).zip(actions) {
             let call = match action {
                 Action::Keep | Action::Skip => continue,
+                Action::Add {
+                    origin: Some(_), ..
+                } => Call::Inherit,
                 Action::Add { .. } if keeps_values && may_move => Call::Rewrite,
                 Action::Overwrite { .. } if self.keeps_something() => Call::Rewrite,
                 Action::Add { .. } | Action::Overwrite { .. } => Call::Insert,
-                Action::Update { changed, .. } => Call::Update(*changed),
+                // The server refuses such an insert, and names both partition keys.
+                Action::Update { moves: true, .. } if !self.moves_rows() => Call::Rewrite,
+                &Action::Update { changed, moves, .. } => Call::Update {
+                    texts: changed,
+                    moves,
+                },
             };
             calls.entry(call).or_default().push(row);
         }
@@ -135,7 +157,8 @@ impl Comparison<'_> {
         let batches = calls.iter().flat_map(|(&call, rows)| {
             let rows_max = match call {
                 Call::Insert => rows.len(),
-                Call::Rewrite | Call::Update(_) => MERGED_ROWS_MAX,
+                Call::Update { texts: 0, .. } => UPDATED_ROWS_MAX,
+                Call::Rewrite | Call::Inherit | Call::Update { .. } => MERGED_ROWS_MAX,
             };
             rows.chunks(rows_max).map(move |rows| (call, rows))
         });
@@ -159,7 +182,7 @@ impl Comparison<'_> {
         self.check_same().await?;
         let mut taken = take_rows(arrays, rows)?;
         let partition = self.options.partition.as_ref();
-        let changed = match call {
+        let (changed, moves) = match call {
             Call::Insert => {
                 let columns = compared.columns(&taken, |_| true)?;
                 return self
@@ -167,18 +190,28 @@ impl Comparison<'_> {
                     .await;
             }
             Call::Rewrite => {
-                return self
-                    .rewrite(compared, &taken)
-                    .await
-                    .map(|()| LeftOut::new());
+                let keys = compared.keys(&compared.columns(&taken, |it| it.is_primary)?)?;
+                self.rewrite(compared, &taken, &keys).await?;
+                return Ok(LeftOut::new());
             }
-            Call::Update(changed) => changed,
+            Call::Inherit => {
+                let origins = rows.iter().filter_map(|row| match &actions[*row as usize] {
+                    Action::Add { origin, .. } => origin.clone(),
+                    _ => None,
+                });
+                self.rewrite(compared, &taken, &Vec::from_iter(origins))
+                    .await?;
+                return Ok(LeftOut::new());
+            }
+            Call::Update { texts, moves } => (texts, moves),
         };
         let keys = stored_keys(rows.iter().map(|row| &actions[*row as usize]));
         taken.insert(self.planned.schema.primary().id, keys);
         let columns = compared.columns(&taken, |field| {
             let input = compared.inputs.iter().position(|it| it.id == field.id);
-            field.is_primary || input.is_none_or(|bit| changed & (1 << bit) != 0)
+            let is_changed = input.is_none_or(|bit| changed & (1 << bit) != 0);
+            field.is_primary
+                || (is_changed && (moves || input.is_some() || !field.is_partition_key))
         })?;
         let update = request!(UpsertRequest, self.at,
             base: Some(self.announce(MsgBase {
@@ -215,9 +248,10 @@ impl Comparison<'_> {
         rows: usize,
         partition: Option<&String>,
     ) -> anyhow::Result<LeftOut> {
-        // The files say what the whole collection has, so a row follows them to another partition key.
-        base.properties
-            .insert(MOVES_ROWS.to_owned(), "true".to_owned());
+        if self.moves_rows() {
+            base.properties
+                .insert(MOVES_ROWS.to_owned(), "true".to_owned());
+        }
         // A call may be repeated after a lost answer, and must not generate keys twice.
         let idempotency_key = if self.planned.has_keys {
             String::new()

@@ -15,8 +15,11 @@ pub(super) enum Action {
     Keep,
     /// A later row has the same key.
     Skip,
-    /// The row is inserted.
-    Add { embedded: Inputs },
+    /// The row is inserted. It gets the values that the files lack from the stored row `origin`.
+    Add {
+        embedded: Inputs,
+        origin: Option<Key>,
+    },
     /// The row takes the place of the stored row with its key, as a whole.
     Overwrite { embedded: Inputs },
     /// The stored row with this key gets the row's values, but of its texts only the `changed` ones.
@@ -24,6 +27,8 @@ pub(super) enum Action {
         key: Key,
         changed: Inputs,
         embedded: Inputs,
+        /// Whether the row gets another partition key.
+        moves: bool,
     },
 }
 
@@ -35,7 +40,7 @@ impl Action {
     pub(super) fn calls_model(&self) -> bool {
         match self {
             Self::Keep | Self::Skip => false,
-            Self::Add { embedded }
+            Self::Add { embedded, .. }
             | Self::Overwrite { embedded }
             | Self::Update { embedded, .. } => *embedded != 0,
         }
@@ -87,7 +92,10 @@ impl Matcher {
                 self.actions[earlier] = Action::Skip;
             }
             match self.by_key.get(&key) {
-                None => Action::Add { embedded },
+                None => Action::Add {
+                    embedded,
+                    origin: None,
+                },
                 Some(old) if old.values == new.values => Action::Keep,
                 Some(old) if self.prefers_updates || keeps_a_text(old, &new) => {
                     update(key, old, &new).unwrap_or(Action::Overwrite { embedded })
@@ -100,7 +108,10 @@ impl Matcher {
             if !self.by_values.is_empty() && !new.texts.is_empty() {
                 self.unmatched.push((row, new));
             }
-            Action::Add { embedded }
+            Action::Add {
+                embedded,
+                origin: None,
+            }
         };
         self.actions.push(action);
     }
@@ -146,5 +157,6 @@ fn update(key: Key, old: &Digest, new: &Digest) -> Option<Action> {
             key,
             changed,
             embedded: changed & new.filled,
+            moves: old.partition_key != new.partition_key,
         })
 }

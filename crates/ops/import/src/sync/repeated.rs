@@ -14,9 +14,6 @@ use super::{
 };
 use crate::lacking::Lacking;
 
-/// Maximum number of keys in one query.
-const ASKED_KEYS_MAX: usize = 4_096;
-
 /// Compares the pieces of an import with the stored rows that have their keys.
 pub(crate) struct Repeated<'a> {
     place: Place<'a>,
@@ -61,20 +58,15 @@ impl<'a> Repeated<'a> {
 
     /// A hash of the values of each of these keys that is known to have a row.
     async fn stored(&self, keys: &[Key]) -> anyhow::Result<HashMap<Key, u64>> {
-        let mut stored = HashMap::new();
-        for keys in keys.chunks(ASKED_KEYS_MAX) {
-            let columns = match self.place.rows(keys, &self.compared.names()).await {
-                // The user may not be allowed to read. Writing the rows again gives the same result.
-                Err(error) if error.is::<Refused>() => break,
-                answer => answer?,
-            };
-            let found = self.compared.keys(&columns)?;
-            if !found.is_empty() {
-                let digests = self.compared.digests(&columns, found.len())?;
-                stored.extend(found.into_iter().zip(digests.iter().map(|it| it.values)));
-            }
-        }
-        Ok(stored)
+        let stored = match self.place.digests(&self.compared, keys).await {
+            // The user may not be allowed to read. Writing the rows again gives the same result.
+            Err(error) if error.is::<Refused>() => Vec::new(),
+            stored => stored?,
+        };
+        Ok(stored
+            .into_iter()
+            .map(|(key, it)| (key, it.values))
+            .collect())
     }
 }
 

@@ -5,7 +5,7 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use arrow_array::{StringArray, cast::AsArray};
 use holdfast_client::request;
 use holdfast_copy::{Key, keys_of};
@@ -18,17 +18,21 @@ use super::{
 use crate::lacking::Lacking;
 
 impl Comparison<'_> {
-    /// Writes these rows of the files, whose keys differ.
+    /// Writes these rows of the files. Each keeps values of the stored row with its key in `origins`.
     pub(super) async fn rewrite(
         &self,
         compared: &Compared<'_>,
         new: &Arrays,
+        origins: &[Key],
     ) -> anyhow::Result<()> {
         let schema = &self.planned.schema;
         let nothing = Lacking::default();
         let whole = Compared::new(schema, &self.planned.zone, &nothing);
-        let keys = compared.keys(&compared.columns(new, |it| it.is_primary)?)?;
-        let mut waiting: HashMap<&Key, u32> = keys.iter().zip(0..).collect();
+        let mut waiting: HashMap<&Key, Vec<u32>> = HashMap::new();
+        for (row, key) in (0..).zip(origins) {
+            waiting.entry(key).or_default().push(row);
+        }
+        let keys = Vec::from_iter(waiting.keys().copied().cloned());
         for partition in self.partitions_to_keep().await? {
             let place = Place {
                 at: self.at,
@@ -39,19 +43,27 @@ impl Comparison<'_> {
             let Some(found) = stored.first().map(keys_of).transpose()? else {
                 continue;
             };
-            let rows = found.iter().map(|key| waiting.remove(key));
-            let rows: Option<Vec<u32>> = rows.collect();
-            let rows = rows.context("another client has moved a row to another partition")?;
-            let stored = whole.arrays(stored, rows.len())?;
+            let (mut rows, mut of_stored) = (Vec::new(), Vec::new());
+            for (at, key) in (0..).zip(&found) {
+                let own = waiting.remove(key);
+                rows.extend(own.context("another client has moved a row to another partition")?);
+                of_stored.resize(rows.len(), at);
+            }
+            let mut stored = take_rows(&whole.arrays(stored, found.len())?, &of_stored)?;
+            stored.remove(&schema.primary().id);
             let merged = self.merge(stored, take_rows(new, &rows)?)?;
             let partition = partition.as_ref().or(self.options.partition.as_ref());
             self.insert(whole.columns(&merged, |_| true)?, rows.len(), partition)
                 .await?;
         }
-        let mut rows = Vec::from_iter(waiting.into_values());
+        let mut rows = Vec::from_iter(waiting.into_values().flatten());
         if rows.is_empty() {
             return Ok(());
         }
+        ensure!(
+            self.planned.has_keys,
+            "another client has deleted a passage whose values a new one was to get"
+        );
         rows.sort_unstable();
         let columns = compared.columns(&take_rows(new, &rows)?, |_| true)?;
         self.insert(columns, rows.len(), self.options.partition.as_ref())

@@ -5,6 +5,11 @@ use holdfast_client::{request, server::Collection};
 use holdfast_copy::Key;
 use holdfast_proto::milvus::{common::ConsistencyLevel, schema::FieldData};
 
+use super::values::{Compared, Digest};
+
+/// Maximum number of keys in one query.
+const ASKED_KEYS_MAX: usize = 4_096;
+
 /// Where rows are looked for.
 #[derive(Clone, Copy)]
 pub(crate) struct Place<'a> {
@@ -15,6 +20,24 @@ pub(crate) struct Place<'a> {
 }
 
 impl Place<'_> {
+    /// The digests of the rows with these keys.
+    pub(super) async fn digests(
+        self,
+        compared: &Compared<'_>,
+        keys: &[Key],
+    ) -> anyhow::Result<Vec<(Key, Digest)>> {
+        let mut stored = Vec::new();
+        for keys in keys.chunks(ASKED_KEYS_MAX) {
+            let columns = self.rows(keys, &compared.names()).await?;
+            let found = compared.keys(&columns)?;
+            if !found.is_empty() {
+                let digests = compared.digests(&columns, found.len())?;
+                stored.extend(found.into_iter().zip(digests));
+            }
+        }
+        Ok(stored)
+    }
+
     /// The columns of these fields, of which the first is the primary key, for the rows with these
     /// keys. There are no columns if there is no such row.
     pub(super) async fn rows(

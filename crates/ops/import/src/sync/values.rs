@@ -35,6 +35,8 @@ pub(super) struct Digest {
     pub(super) values: u64,
     /// A hash of each text that a model reads.
     pub(super) texts: Box<[u64]>,
+    /// A hash of the partition key. 0 if it is not compared.
+    pub(super) partition_key: u64,
     /// The texts that are not empty.
     pub(super) filled: Inputs,
     /// The names of the dynamic keys. Neighbouring rows share them if they are the same.
@@ -185,6 +187,10 @@ impl<'s> Compared<'s> {
             let hashes = column_hashes(column(&field.name)?, rows)?;
             inputs.push((hashes, texts_in(columns, &field.name)));
         }
+        let partition_keys = match self.fields.iter().find(|it| it.is_partition_key) {
+            Some(field) => column_hashes(column(&field.name)?, rows)?,
+            None => vec![0; rows],
+        };
         let objects = own_keys.as_ref().map(objects_of).unwrap_or_default();
         let mut dynamic_keys = Rc::default();
         let mut digests = Vec::with_capacity(rows);
@@ -199,6 +205,7 @@ impl<'s> Compared<'s> {
             let bits = inputs.iter().enumerate();
             digests.push(Digest {
                 values,
+                partition_key: partition_keys[row],
                 texts: inputs.iter().map(|(hashes, _)| hashes[row]).collect(),
                 filled: bits
                     .map(|(bit, (_, texts))| Inputs::from(has_text(texts)) << bit)
@@ -277,7 +284,7 @@ pub(super) fn texts_in<'c>(columns: &'c [FieldData], field: &str) -> &'c [String
     &[]
 }
 
-fn objects_of(column: &FieldData) -> Vec<&[u8]> {
+pub(crate) fn objects_of(column: &FieldData) -> Vec<&[u8]> {
     if let Some(Field::Scalars(scalars)) = &column.field
         && let Some(Data::JsonData(objects)) = &scalars.data
     {

@@ -10,7 +10,7 @@ import { isVector, keyOf, recount } from "./fields.js";
 
 /** @typedef {{name: string, json: string, field?: Schema["fields"][0]}} Value `json` is as REST has sent it. */
 
-const TEXT_TYPES = ["VarChar", "Text", "Timestamptz", "Geometry"];
+export const TEXT_TYPES = ["VarChar", "Text", "Timestamptz", "Geometry"];
 /** A longer value may scroll, so the keyboard must reach it. */
 const SHORT_CHARS = 200;
 

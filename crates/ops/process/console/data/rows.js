@@ -10,6 +10,7 @@ import { button, card, code, empty, input, labelled, muted, pager, submit, table
 import { download } from "./download.js";
 import { byRows, countRows, isVector, keyOf, readableVectors, scalarOutputs } from "./fields.js";
 import { insertRow, showRow } from "./row.js";
+import { updateRows } from "./update.js";
 
 const PAGE_ROWS = 20;
 /** Further dynamic keys are only in the details of a row. */
@@ -174,9 +175,8 @@ export function rowsTab(target, about, query) {
   show();
   const insert = button("Insert a row", () => insertRow(target, about));
   const save = button("Download", () => attempt(() => download(target, about, byRows(filter.value.trim()))));
+  const update = button("Update rows", () => attempt(() => updateRows(target, about, filter.value.trim())));
   const remove = button("Delete rows", () => attempt(() => deleteRows(target, filter.value.trim())), "danger");
-  return card("", [
-    toolbar(apply, h("div", { class: "grow" }, labelled("Filter", filter)), submit("Apply"), insert, save, remove),
-    pages,
-  ]);
+  const actions = [submit("Apply"), insert, save, update, remove];
+  return card("", [toolbar(apply, h("div", { class: "grow" }, labelled("Filter", filter)), ...actions), pages]);
 }

@@ -171,8 +171,9 @@ function timeline(target, { from, to, marks, isDropped, notes }, wanted) {
   const event = ({ ms, moment, what, kind, deleteId }) => {
     const label = moment < ms ? "Just before" : "Go there";
     const goThere = button(label, () => jump(moment), "quiet", `${label}: ${what}`);
+    const undone = kind === "loss" ? "delete" : "update";
     const undo = deleteId
-      ? button("Undo", () => attempt(() => undoDelete(target, deleteId)), "quiet", `Undo this delete: ${what}`)
+      ? button("Undo", () => attempt(() => undoDelete(target, deleteId)), "quiet", `Undo this ${undone}: ${what}`)
       : null;
     return h("li", {}, h("i", { class: kind }), h("div", {}, what, h("time", {}, exactTime(ms))), undo, goThere);
   };

@@ -103,6 +103,7 @@ impl World {
             sector: Sector::ROOT,
             first_delete: None,
             fields: Vec::new(),
+            updates: None,
         }
     }
 

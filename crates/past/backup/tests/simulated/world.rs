@@ -201,6 +201,7 @@ impl Process {
             sector: Sector::ROOT,
             first_delete: None,
             fields: Vec::new(),
+            updates: None,
         };
         let manifests = &self.target.manifests;
         let committed = manifests.update(shard(meta), |before| {

@@ -1,4 +1,4 @@
-//! Saves all rows of a collection, for when no records tell what the new primary lacks.
+//! Saves rows as they are now, for when no records tell what the new primary lacks.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -8,7 +8,7 @@ use holdfast_meta::{
 };
 use holdfast_rewrite::{columns_of, encode, stored_fields, take_rows};
 use holdfast_stream_node::Sent;
-use holdfast_types::{ChannelId, CollectionId, Failure, Timestamp};
+use holdfast_types::{ChannelId, CollectionId, Failure, PkList, Timestamp};
 use holdfast_wal::record::EncodedRecord;
 
 use super::{rows::Pages, save::Saver};
@@ -58,14 +58,26 @@ impl Saver<'_> {
         Ok(has_lost.then_some(newest))
     }
 
-    /// Saves the rows as writes, one for each timestamp among those that are read together.
+    /// Saves all rows of a collection.
     pub(super) async fn save_copy(&mut self, meta: &Arc<CollectionMeta>) -> Result<(), Failure> {
+        self.entry(meta).is_copy = true;
+        self.save_present(meta, None).await
+    }
+
+    /// Saves the rows with these keys, or all, as writes: one for each timestamp among those that are
+    /// read together.
+    pub(super) async fn save_present(
+        &mut self,
+        meta: &Arc<CollectionMeta>,
+        keys: Option<PkList>,
+    ) -> Result<(), Failure> {
         let region = self.region;
         let schema = &meta.schema;
         let channel = meta.shards[0];
         let fields = stored_fields(schema).map(|field| field.id).collect();
-        let mut pages = Pages::export(region, meta, Timestamp::MAX, fields).await?;
-        self.entry(meta).is_copy = true;
+        let mut pages = Pages::export(region, meta, Timestamp::MAX, fields)
+            .await?
+            .with_keys(keys);
         while let Some(page) = pages.next().await? {
             let mut writes: BTreeMap<Timestamp, Vec<u32>> = BTreeMap::new();
             for (row, ts) in (0..).zip(&page.written) {

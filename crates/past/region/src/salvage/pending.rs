@@ -220,12 +220,7 @@ impl Pending {
             unchanged_since: None,
             keeps_partition_keys: false,
             request: Some(id),
-            parts: vec![WritePart {
-                shard: part.shard,
-                partition: PartitionId(0),
-                rows: None,
-                deletes: None,
-            }],
+            parts: vec![WritePart::empty(part.shard)],
         };
         let logged = region.streams.write_once(request, receipt).await?;
         self.note_resent(id, logged.receipt.first_key);
@@ -255,7 +250,7 @@ impl Pending {
         // What the former primary did to imported rows came after the import.
         let is_shared_import = self.imports.note_write(client);
         for part in &change.parts {
-            let changed = part.keys(self.target.meta.schema.primary().id)?;
+            let changed = part.changed_keys(self.target.meta.schema.primary().id)?;
             for key in changed.iter().flat_map(PkList::iter) {
                 let is_outdated = |last: &Last| {
                     (!is_shared_import || last.client == client)

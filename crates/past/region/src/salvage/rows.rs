@@ -9,7 +9,7 @@ use holdfast_scan::{Query, check_intact, open_any_size};
 use holdfast_segment::{QuerySpec, SealedSegment};
 use holdfast_storage::{SegmentEntry, decode_manifest};
 use holdfast_types::{
-    Failure, FieldId, PartitionId, Pk, Timestamp, columns, schema::TIMESTAMP_FIELD,
+    Failure, FieldId, PartitionId, Pk, PkList, Timestamp, columns, schema::TIMESTAMP_FIELD,
 };
 
 use super::BATCH_BYTES;
@@ -68,6 +68,12 @@ impl<'r> Pages<'r> {
             entries,
             open: None,
         })
+    }
+
+    /// Reads only the rows with these keys, if any are given.
+    pub(super) fn with_keys(mut self, keys: Option<PkList>) -> Self {
+        self.spec.keys = keys;
+        self
     }
 
     pub(super) async fn next(&mut self) -> Result<Option<Page>, Failure> {

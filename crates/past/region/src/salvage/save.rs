@@ -23,16 +23,17 @@ use holdfast_storage::{
     salvage::Salvages,
 };
 use holdfast_types::{
-    ChannelId, Code, CollectionId, Epoch, Failure, Lsn, Timestamp, shell::operand,
+    ChannelId, Code, CollectionId, Epoch, Failure, Lsn, Pk, Timestamp, shell::operand,
 };
 use holdfast_wal::{
     WalError,
     record::{
-        EncodedRecord, EncodedRows, EncryptedRecord, ImportRecord, Record, WritePart, rows_bytes,
+        EncodedRecord, EncodedRows, EncryptedRecord, ImportRecord, Record, WriteCounts, WritePart,
+        rows_bytes,
     },
 };
 
-use super::{BATCH_BYTES, database_of, decode, missing_records};
+use super::{BATCH_BYTES, database_of, decode, missing_records, rows::keys_of};
 use crate::Region;
 
 /// A salvage that is being written.
@@ -45,6 +46,8 @@ pub(super) struct Saver<'r> {
     pub(super) whole: BTreeSet<CollectionId>,
     /// Whether records are missing for another reason than a trimmed log.
     pub(super) has_gap: bool,
+    /// The keys that the saved records update.
+    pub(super) updated: BTreeMap<CollectionId, BTreeSet<Pk>>,
     /// The records of the next file, and their bytes.
     records: Vec<ArchivedRecord>,
     bytes: usize,
@@ -82,6 +85,7 @@ impl Region {
                     collections: BTreeMap::new(),
                     whole: BTreeSet::new(),
                     has_gap: false,
+                    updated: BTreeMap::new(),
                     records: Vec::new(),
                     bytes: 0,
                 };
@@ -199,6 +203,7 @@ impl Saver<'_> {
         self.summary.logs.clear();
         self.collections.clear();
         self.records.clear();
+        self.updated.clear();
         for channel in region.channels_of(group) {
             let fork = diverged
                 .positions
@@ -219,6 +224,12 @@ impl Saver<'_> {
         for id in self.whole.clone() {
             if let Some(meta) = self.snapshot.collection(id).cloned() {
                 Box::pin(self.save_copy(&meta)).await?;
+            }
+        }
+        // An update is relative to a row that the new primary may lack, so the whole row follows.
+        for (id, keys) in std::mem::take(&mut self.updated) {
+            if let Some(meta) = self.snapshot.collection(id).cloned() {
+                Box::pin(self.save_present(&meta, Some(keys.into_iter().collect()))).await?;
             }
         }
         Ok(())
@@ -300,10 +311,14 @@ impl Saver<'_> {
             && record.shards().next().is_some()
         {
             // Save the record without decrypting it, so that a locked database does not keep this
-            // site fenced.
-            if !self.whole.contains(&meta.id) && !is_import(&payload) {
+            // site fenced. That is not possible for updates, whose rows must be read.
+            let WriteCounts {
+                rows,
+                deletes,
+                updates,
+            } = record.counts();
+            if !self.whole.contains(&meta.id) && !is_import(&payload) && updates == 0 {
                 let entry = self.entry(&meta);
-                let (rows, deletes) = record.counts();
                 entry.rows += rows;
                 entry.deletes += deletes;
                 return self.push(channel, payload).await.map(|()| true);
@@ -322,6 +337,15 @@ impl Saver<'_> {
         let is_whole = self.whole.contains(&meta.id);
         if let Record::Import(import) = &record {
             return Ok(is_whole || self.add_import(channel, &meta, import).await?);
+        }
+        for updates in change
+            .parts
+            .iter()
+            .filter_map(|part| part.updates)
+            .filter(|_| !is_whole)
+        {
+            let keys = keys_of(&meta, updates)?;
+            self.updated.entry(meta.id).or_default().extend(keys);
         }
         let entry = self.entry(&meta);
         let mut deletes = Vec::new();
@@ -342,6 +366,7 @@ impl Saver<'_> {
                     partition: part.partition,
                     rows: None,
                     deletes: Some(keys.clone()),
+                    updates: None,
                 }),
             }
         }
@@ -380,6 +405,7 @@ impl Saver<'_> {
                         partition: part.partition,
                         rows: Some(rows.map_err(|it| Failure::internal(it.to_string()))?),
                         deletes: None,
+                        updates: None,
                     };
                     let record = EncodedRecord::write(meta.id, import.request, &[write]);
                     self.push_new(channel, meta, record, import.ts).await?;

@@ -10,7 +10,6 @@ use holdfast_jobs::Claim;
 use holdfast_meta::{CollectionMeta, NameOf, check_name};
 use holdfast_node_api::coordinator::CollectionName;
 use holdfast_proto::backup::{BackupReport, BackupScope, Restore, logins_to_wire};
-use holdfast_segment::new_features;
 use holdfast_storage::space::SpaceReservation;
 use holdfast_types::{ChannelId, Code, Failure, Lsn, backup::Logins, counted};
 
@@ -195,10 +194,6 @@ impl Backups {
         progress: &Progress,
     ) -> Result<(CollectionMeta, Option<String>), Failure> {
         let collection = selected.collection;
-        let level = self.catalog.snapshot().format_level();
-        for feature in collection.meta.schema.fields.iter().flat_map(new_features) {
-            level.check(feature)?;
-        }
         let placement = self.place(&collection.meta, &selected.to, points)?;
         let target = self.restore_target();
         let verifier = self.scrub.verifier();

@@ -1,8 +1,9 @@
-//! The keys of one delete, and what became of them, from the records of a channel.
+//! The keys of one delete, and what became of them, from the records of a channel. An update is undone
+//! in the same way: its keys get their earlier rows back.
 
 use std::collections::{BTreeMap, HashSet, btree_map::Entry};
 
-use holdfast_history::Change;
+use holdfast_history::{Change, Rows};
 use holdfast_meta::CollectionMeta;
 use holdfast_proto::backup::UndoDelete;
 use holdfast_storage::history::Subject;
@@ -66,7 +67,14 @@ impl DeletedKeys {
                 change.ts.to_utc()
             )));
         }
-        let count = deleted_keys(change);
+        let count = match self.id {
+            DeleteId {
+                is_update: false, ..
+            } => deleted_keys(change),
+            // An update that is named exactly may have written whole rows.
+            DeleteId { is_large: None, .. } => updated_keys(change) + written_rows(change),
+            DeleteId { .. } => updated_keys(change),
+        };
         let is_during = change.ts <= self.id.last;
         let is_large = count >= LARGE_KEYS;
         let is_part = is_during && count > 0 && self.id.is_large.is_none_or(|it| it == is_large);
@@ -78,7 +86,7 @@ impl DeletedKeys {
             }
         }
         for part in &change.parts {
-            for key in part.keys(primary)?.iter().flat_map(PkList::iter) {
+            for key in part.changed_keys(primary)?.iter().flat_map(PkList::iter) {
                 if is_during {
                     self.memory.add(&key).map_err(|failure| {
                         failure.within("too many keys: restore the rows with --filter and --at")
@@ -178,6 +186,20 @@ pub(super) fn deleted_keys(change: &Change<'_>) -> u64 {
     }
     let keys = change.parts.iter().filter_map(|part| part.deletes);
     keys.map(PkList::len).sum::<usize>() as u64
+}
+
+/// How many rows a record updates.
+pub(super) fn updated_keys(change: &Change<'_>) -> u64 {
+    let updates = change.parts.iter().filter_map(|part| part.updates);
+    updates.map(|it| it.num_rows() as u64).sum()
+}
+
+fn written_rows(change: &Change<'_>) -> u64 {
+    let rows = change.parts.iter().map(|part| match part.rows {
+        Some(Rows::Logged(rows)) => rows.num_rows() as u64,
+        Some(Rows::Imported(_)) | None => 0,
+    });
+    rows.sum()
 }
 
 fn just_before(ts: Timestamp) -> Timestamp {

@@ -1,7 +1,7 @@
 //! What happened to a collection within its window, and when.
 //!
 //! Changes of the definition are found by comparing it before and after, so one that was recorded and
-//! then failed shows nothing. Deletes and truncates are found in the archive.
+//! then failed shows nothing. Deletes, large updates and truncates are found in the archive.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,7 +18,7 @@ use holdfast_types::{
 
 use super::{
     Window,
-    deletes::{LARGE_KEYS, deleted_keys},
+    deletes::{LARGE_KEYS, deleted_keys, updated_keys},
     dropped::not_dropped,
     lineage::Incarnation,
     moments::{Past, earlier},
@@ -27,12 +27,12 @@ use super::{
     times::explain,
 };
 
-/// Number of delete runs that are shown; the largest are chosen.
+/// Number of runs of deletes, and of updates, that are shown; the largest are chosen.
 const RUNS_MAX: usize = 20;
 /// The channels of a collection log a truncate within this time.
 const TRUNCATE_SPREAD: Duration = Duration::from_secs(60);
 
-/// Deletes without a pause of a whole second between them.
+/// Deletes, or updates, without a pause of a whole second between them.
 #[derive(Clone, Copy)]
 struct Run {
     id: DeleteId,
@@ -48,8 +48,11 @@ impl Run {
 
     fn describe(&self) -> String {
         let DeleteId { first, last, .. } = self.id;
-        let keys = if self.keys == 1 { "key" } else { "keys" };
-        let what = format!("{} {keys} deleted", self.keys);
+        let what = match self.keys {
+            rows if self.id.is_update => format!("{rows} rows updated"),
+            1 => "1 key deleted".to_owned(),
+            keys => format!("{keys} keys deleted"),
+        };
         match last.unix_ms() - first.unix_ms() {
             ..1_000 => what,
             _ => format!("{what}, until {}", last.to_utc()),
@@ -71,11 +74,15 @@ impl Incarnation {
     }
 }
 
-/// The deletes and truncates of a collection that were found in the archive.
+type Runs = BTreeMap<(bool, u64), Run>;
+
+/// The deletes, updates and truncates of a collection that were found in the archive.
 #[derive(Default)]
 struct Removals {
     /// The deletes, keyed by whether their requests are large, and by second.
-    deletes: BTreeMap<(bool, u64), Run>,
+    deletes: Runs,
+    /// Like `deletes`. Small updates are everyday writes, and are left out.
+    updates: Runs,
     first_truncate: Option<Timestamp>,
 }
 
@@ -255,7 +262,8 @@ impl Window {
         let found = self
             .removals(past, meta, deletes_since.max(from), *until)
             .await;
-        for run in or_damage(found, "deletes are not shown", damage)?.largest_runs() {
+        let found = or_damage(found, "deletes are not shown", damage)?;
+        for run in largest_runs(found.deletes).chain(largest_runs(found.updates)) {
             let mut event = it.event(run.id.first, run.describe());
             let can_undo = has_name && meta.truncated < run.id.first;
             if can_undo {
@@ -362,33 +370,40 @@ impl Removals {
         if change.truncates {
             self.first_truncate = Some(self.first_truncate.map_or(ts, |first| first.min(ts)));
         }
-        let keys = deleted_keys(change);
-        if keys > 0 {
+        let add = |runs: &mut Runs, keys: u64, is_update: bool| {
+            let is_large = keys >= LARGE_KEYS;
             let id = DeleteId {
                 first: ts,
                 last: ts,
-                is_large: Some(keys >= LARGE_KEYS),
+                is_large: Some(is_large),
+                is_update,
             };
             let run = Run { id, keys };
-            let second = (keys >= LARGE_KEYS, ts.unix_ms() / 1_000);
-            let second = self.deletes.entry(second);
+            let second = runs.entry((is_large, ts.unix_ms() / 1_000));
             second.and_modify(|known| known.add(run)).or_insert(run);
+        };
+        if let keys @ 1.. = deleted_keys(change) {
+            add(&mut self.deletes, keys, false);
+        }
+        if let keys @ LARGE_KEYS.. = updated_keys(change) {
+            add(&mut self.updates, keys, true);
         }
     }
+}
 
-    fn largest_runs(self) -> impl Iterator<Item = Run> {
-        let mut runs: Vec<Run> = Vec::new();
-        let mut previous = None;
-        for ((is_large, second), run) in self.deletes {
-            match runs.last_mut() {
-                Some(last) if previous == Some((is_large, second.wrapping_sub(1))) => last.add(run),
-                _ => runs.push(run),
-            }
-            previous = Some((is_large, second));
+/// Joins the runs of consecutive seconds, and returns the largest.
+fn largest_runs(of_seconds: Runs) -> impl Iterator<Item = Run> {
+    let mut runs: Vec<Run> = Vec::new();
+    let mut previous = None;
+    for ((is_large, second), run) in of_seconds {
+        match runs.last_mut() {
+            Some(last) if previous == Some((is_large, second.wrapping_sub(1))) => last.add(run),
+            _ => runs.push(run),
         }
-        runs.sort_by_key(|run| std::cmp::Reverse(run.keys));
-        runs.into_iter().take(RUNS_MAX)
+        previous = Some((is_large, second));
     }
+    runs.sort_by_key(|run| std::cmp::Reverse(run.keys));
+    runs.into_iter().take(RUNS_MAX)
 }
 
 /// Turns a gap in the archive into an entry in `damage`, so that it does not hide the other events.

@@ -84,7 +84,11 @@ impl NewerWrites {
             return Ok(());
         }
         for part in &change.parts {
-            for key in part.keys(self.primary)?.iter().flat_map(PkList::iter) {
+            for key in part
+                .changed_keys(self.primary)?
+                .iter()
+                .flat_map(PkList::iter)
+            {
                 self.add(key)?;
             }
         }

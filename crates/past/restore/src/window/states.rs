@@ -247,6 +247,25 @@ impl Window {
         Ok(rows)
     }
 
+    /// The rows of a collection at a moment of its window, at which it had this definition.
+    pub(super) async fn rows_in_window(
+        &self,
+        meta: &Arc<CollectionMeta>,
+        at: Timestamp,
+    ) -> Result<(ExportedCollection, Vec<Pin>), Failure> {
+        let past = self.past().await?;
+        let mut rows = self
+            .gather_in_window(&past, vec![Arc::clone(meta)], at)
+            .await?;
+        match (rows.collections.pop(), rows.refused.pop()) {
+            (Some(collection), _) => Ok((collection, rows.pins)),
+            (None, Some((_, failure))) => Err(failure),
+            (None, None) => Err(Failure::internal(
+                "a collection was neither exported nor refused",
+            )),
+        }
+    }
+
     async fn gather_in_window(
         &self,
         past: &Past,

@@ -68,6 +68,7 @@ impl Window {
     /// Refuses the moments before `before` from now on, of one collection or of all.
     pub(crate) fn give_up_before(&self, only: Option<CollectionId>, before: Timestamp) {
         self.trimmed.lock().add(only, before);
+        self.followers.forget_before(only, before);
         self.was_trimmed.notify_one();
     }
 

@@ -116,14 +116,14 @@ fn the_note_of_a_log_node_counts_only_for_the_start_that_wrote_it() {
         generation: 5,
     };
     let (key, value) = run.note();
-    let payload = [&[1; 16][..], &[5, 0, 0, 0, 0, 0, 0, 0], &[6, 0, 0, 0]].concat();
+    let payload = [&[1; 16][..], &[5, 0, 0, 0, 0, 0, 0, 0], &[7, 0, 0, 0]].concat();
     assert_eq!((&*key, &value[5..]), ("wal/level/a", &payload[..]));
     let notes = [Versioned {
         key,
         value,
         mod_revision: 1,
     }];
-    assert_eq!((run.level(&notes), run.level(&[])), (6, 1));
+    assert_eq!((run.level(&notes), run.level(&[])), (7, 1));
     let mut restarted = run;
     let mut other_disk = run;
     restarted.generation += 1;
@@ -151,9 +151,12 @@ async fn a_change_of_the_level_keeps_the_deadline_for_erasure() {
         let snapshot = catalog.snapshot();
         (snapshot.format_level(), snapshot.defaults().defers_erasure)
     };
-    catalog.adopt_format_level(FormatLevel::V5).await.unwrap();
-    assert_eq!(state(), (FormatLevel::V5, true));
-    let raising = catalog.raise_format_level(FormatLevel::V6, Txn::new());
+    catalog
+        .adopt_format_level(FormatLevel::PREVIOUS)
+        .await
+        .unwrap();
+    assert_eq!(state(), (FormatLevel::PREVIOUS, true));
+    let raising = catalog.raise_format_level(FormatLevel::NEWEST, Txn::new());
     assert!(raising.await.unwrap());
-    assert_eq!(state(), (FormatLevel::V6, true));
+    assert_eq!(state(), (FormatLevel::NEWEST, true));
 }

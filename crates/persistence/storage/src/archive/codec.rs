@@ -73,7 +73,7 @@ pub fn encode_records(file: &RecordFile) -> Bytes {
     seal_plain(file, &plain_payload(file))
 }
 
-/// Encodes a file of records, and compresses it if that gains. Needs format level 6.
+/// Encodes a file of records, and compresses it if that gains.
 ///
 /// # Panics
 /// As [`encode_records`].

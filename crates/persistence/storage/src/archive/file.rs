@@ -5,7 +5,6 @@
 
 use bytes::Bytes;
 use futures::future;
-use holdfast_meta::FormatLevel;
 
 use super::{
     Archive, ArchivedRecord,
@@ -93,7 +92,7 @@ impl Archive {
         Ok(found.records)
     }
 
-    /// The bytes of the file `name`, in the newest version that the format level allows.
+    /// The bytes of the file `name`.
     pub(super) async fn encode(
         &self,
         name: Name,
@@ -106,13 +105,10 @@ impl Archive {
             timeline: name.timeline,
             records,
         };
-        let level = self.store.catalog().map(|it| it.format_level());
-        let encode = if level >= Some(FormatLevel::V6) {
-            codec::compress_records
-        } else {
-            codec::encode_records
-        };
-        compute(&name.to_string(), size, move || encode(&file)).await
+        compute(&name.to_string(), size, move || {
+            codec::compress_records(&file)
+        })
+        .await
     }
 }
 

@@ -123,6 +123,31 @@ fn a_manifest_with_a_compressed_file_has_the_bytes_of_version_7() {
 }
 
 #[test]
+fn a_manifest_with_updates_has_the_bytes_of_version_8() {
+    let golden = include_bytes!("golden/manifest-8.bin");
+    let mut updated = manifest();
+    updated.delete_logs[0].updates = 5;
+    let entry = &mut updated.segments[0];
+    let path = paths::segment_file(SHARD, entry.id, Epoch(3), 1, FileRole::Updates);
+    entry.set_file(FileRole::Updates, Some(object(path)));
+    assert!(
+        decode_manifest(&encode_manifest(&updated)).is_err(),
+        "the summary is missing"
+    );
+    updated.segments[0].updates = Some(UpdateSummary {
+        count: 3,
+        first: Timestamp(201),
+        last: Timestamp(205),
+    });
+    assert_eq!(hex(&encode_manifest(&updated)), hex(golden));
+    assert_eq!(golden[4], 8);
+    assert_eq!(
+        decode_manifest(&Bytes::from_static(golden)).unwrap(),
+        updated
+    );
+}
+
+#[test]
 fn the_partitions_of_a_mixed_segment_are_checked() {
     let check = |change: fn(&mut wire::Segment), problem: &str| {
         let change = |message: &mut wire::Manifest| {

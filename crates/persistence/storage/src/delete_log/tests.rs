@@ -149,7 +149,10 @@ async fn a_written_log_is_read_back_and_an_empty_one_is_not_written() {
     let root = tempfile::tempdir().unwrap();
     let store = Store::open_local(root.path()).unwrap();
     let log = text(&["k1", "k2", "k3"]);
-    let entry = write(&store, covered(), &log).await.unwrap().unwrap();
+    let entry = write(&store, covered(), log.clone(), None)
+        .await
+        .unwrap()
+        .unwrap();
     assert_eq!(
         (entry.min_ts, entry.max_ts, entry.count),
         (Timestamp(10), Timestamp(12), 3)
@@ -162,5 +165,37 @@ async fn a_written_log_is_read_back_and_an_empty_one_is_not_written() {
         attempt: 1,
         ..covered()
     };
-    assert_eq!(write(&store, nothing, &text(&[])).await.unwrap(), None);
+    assert_eq!(write(&store, nothing, text(&[]), None).await.unwrap(), None);
+}
+
+#[tokio::test]
+async fn updates_precede_the_deletes_in_a_log_of_version_2() {
+    let root = tempfile::tempdir().unwrap();
+    let store = Store::open_local(root.path()).unwrap();
+    let summary = UpdateSummary {
+        count: 6,
+        first: Timestamp(4),
+        last: Timestamp(9),
+    };
+    let updates = Some((Bytes::from("abc"), summary));
+    let entry = write(&store, covered(), text(&["k"]), updates)
+        .await
+        .unwrap()
+        .unwrap();
+    assert_eq!(
+        (entry.min_ts, entry.max_ts, entry.count, entry.updates),
+        (Timestamp(4), Timestamp(10), 1, 6)
+    );
+    let log = read(&store, &entry).await.unwrap();
+    assert_eq!((log.len(), &log.updates()[..]), (1, &b"abc"[..]));
+
+    let deletes = &encode(&text(&["k"]))[envelope::HEADER_BYTES..];
+    let with_length = |length: u64| {
+        let payload = [&length.to_le_bytes()[..], b"abc", deletes].concat();
+        envelope::seal(MAGIC, 2, &payload)
+    };
+    assert_eq!(encode(&log), with_length(3));
+    for length in [0, 2, 4, 1_000, u64::MAX] {
+        assert!(decode(&path(), &with_length(length)).is_err(), "{length}");
+    }
 }

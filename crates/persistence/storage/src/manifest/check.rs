@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use holdfast_types::CollectionId;
+use holdfast_types::{CollectionId, FileRole};
 
 use crate::{
     DeleteLogEntry, FileEntry, IndexEntry, Manifest, ObjectPath, SegmentEntry, paths::ObjectName,
@@ -97,13 +97,18 @@ impl Manifest {
             if !roles.insert(expected) {
                 return Err(format!("file {expected:?} is named twice"));
             }
+            let may_have_former_id = is_shared
+                || segment.retired_at.is_some()
+                || matches!(expected, FileRole::Vector(_) | FileRole::Centroids);
             match object.path.name() {
                 ObjectName::SegmentFile {
                     segment: id, role, ..
-                } if (is_shared || id == segment.id || segment.retired_at.is_some())
-                    && role == *expected => {}
+                } if (id == segment.id || may_have_former_id) && role == *expected => {}
                 _ => return Err(format!("{} is not its file {expected:?}", object.path)),
             }
+        }
+        if roles.contains(&FileRole::Updates) != segment.updates.is_some() {
+            return Err("it has only one of an Updates file and its summary".to_owned());
         }
         let mut builds = HashSet::new();
         for entry in &segment.indexes {
@@ -119,12 +124,8 @@ impl Manifest {
                 return Err(format!("build {by} of index {expected} is named twice"));
             }
             match object.path.name() {
-                ObjectName::Index {
-                    segment: id,
-                    index,
-                    build,
-                    ..
-                } if is_shared || (id == segment.id && index == *expected && build == *by) => {}
+                ObjectName::Index { index, build, .. }
+                    if is_shared || (index == *expected && build == *by) => {}
                 _ => return Err(format!("{} is not its index {expected}", object.path)),
             }
         }
@@ -141,6 +142,7 @@ impl Manifest {
                 min_ts,
                 max_ts,
                 count,
+                updates,
             } = entry;
             let at = &object.path;
             self.own(at)?;
@@ -155,7 +157,7 @@ impl Manifest {
             if *last_lsn > self.covers_lsn {
                 return Err(format!("delete log {at} is past {}", self.covers_lsn));
             }
-            if min_ts > max_ts || *count == 0 {
+            if min_ts > max_ts || (*count, *updates) == (0, 0) {
                 return Err(format!(
                     "delete log {at} is empty, or its timestamps are reversed"
                 ));

@@ -54,6 +54,7 @@ pub(crate) fn segment(id: i64) -> SegmentEntry {
         sector: Sector::ROOT,
         first_delete: None,
         fields: Vec::new(),
+        updates: None,
     }
 }
 
@@ -115,6 +116,7 @@ pub(crate) fn manifest() -> Manifest {
             min_ts: Timestamp(210),
             max_ts: Timestamp(240),
             count: 4,
+            updates: 0,
         }],
         truncated: Some(Timestamp(50)),
         complete_from: Timestamp(60),

@@ -1,4 +1,4 @@
-//! Erases the deleted rows and dropped fields of a collection on request.
+//! Erases the deleted rows, overwritten values and dropped fields of a collection on request.
 //!
 //! Writes go on meanwhile, so the request fixes a timestamp. From then on, every merge drops the rows
 //! that were deleted up to it. It is therefore enough that any merge replaces the segments that have
@@ -16,7 +16,7 @@ use holdfast_node_api::coordinator::{
 };
 use holdfast_restore::{DEAD_ROWS_MARGIN, Erasure, LogEnds, channels_with, seal_logs};
 use holdfast_storage::{Manifest, ObjectPath};
-use holdfast_types::{ChannelId, Code, CollectionId, Failure, Lsn, ShardId, Timestamp};
+use holdfast_types::{ChannelId, Code, CollectionId, Failure, FileRole, Lsn, ShardId, Timestamp};
 use tokio::time::{Instant, sleep};
 
 use super::{has_expired_rows, rewrite, stored_bytes};
@@ -71,6 +71,11 @@ impl CoordinatorService {
                 erased.segments += 1;
                 erased.rewritten_bytes += stored_bytes(entry);
                 affected.extend(entry.objects().map(|object| object.path.clone()));
+            } else if entry.updates.is_some_and(|updates| updates.first <= until) {
+                let columns = entry.file(FileRole::Columns).map(|file| &file.object);
+                erased.segments += 1;
+                erased.rewritten_bytes += columns.map_or(0, |object| object.size);
+                affected.extend(columns.map(|object| object.path.clone()));
             }
         }
         let clean = self.replace_files(id, &affected, limits).await?;
@@ -198,7 +203,7 @@ impl CoordinatorService {
         }
     }
 
-    /// Has segments rewritten until none has one of these files, and returns the manifests then. Ids
+    /// Has segments rewritten until none has one of these files as its columns, and returns the manifests then. Ids
     /// would not do, because a retired segment keeps its files under a new id.
     async fn replace_files(
         &self,
@@ -213,7 +218,9 @@ impl CoordinatorService {
             let mut merges = Vec::new();
             for manifest in &manifests {
                 for entry in &manifest.segments {
-                    if entry.objects().any(|object| files.contains(&object.path)) {
+                    // A rewrite may keep vectors and indexes, but only if it drops no row.
+                    let columns = entry.file(FileRole::Columns);
+                    if columns.is_some_and(|file| files.contains(&file.object.path)) {
                         let job = rewrite(manifest.shard, entry, limits);
                         merges.push(PlannedMerge {
                             job,

@@ -180,6 +180,7 @@ fn job(
         parts,
         retires_sources: limits.is_churning,
         division: None,
+        only_folds_updates: false,
     }
 }
 

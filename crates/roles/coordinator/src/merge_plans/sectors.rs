@@ -367,6 +367,7 @@ impl<'a> Tree<'a> {
             parts: 1,
             retires_sources: limits.is_churning,
             division: None,
+            only_folds_updates: false,
         };
         let vector_field = match self.by {
             By::Partition => {

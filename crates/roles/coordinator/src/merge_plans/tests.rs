@@ -305,6 +305,7 @@ fn log(first: u64, count: u64, ms: u64) -> DeleteLogEntry {
         min_ts: Timestamp::from_unix_ms(ms),
         max_ts: Timestamp::from_unix_ms(ms),
         count,
+        updates: 0,
     }
 }
 

@@ -45,7 +45,7 @@ pub(crate) fn schema() -> CollectionSchema {
 /// The id of `vec` in [`schema`].
 pub(crate) const VEC: FieldId = FieldId(101);
 
-fn object(path: ObjectPath) -> ObjectInfo {
+pub(crate) fn object(path: ObjectPath) -> ObjectInfo {
     ObjectInfo {
         path,
         size: 1,
@@ -82,6 +82,7 @@ pub(crate) fn segment(shard: ShardId, partition: PartitionId, id: i64) -> Segmen
         sector: Sector::ROOT,
         first_delete: None,
         fields: Vec::new(),
+        updates: None,
     }
 }
 

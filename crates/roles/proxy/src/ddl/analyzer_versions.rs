@@ -3,24 +3,16 @@
 use holdfast_node_api::coordinator::{AlterParams, CollectionName, Pair};
 use holdfast_text::{QUERY_STOP_WORDS, QueryStopWords, Version, files, version};
 use holdfast_types::{
-    Cause, CollectionSchema, Failure, FieldSchema,
+    CollectionSchema, Failure, FieldSchema,
     schema::{ANALYZER_PARAMS, ENABLE_ANALYZER},
 };
 
 use super::file_resource;
 use crate::{Proxy, read::terms};
 
-/// Returns a new field in its stored form, with its analyzer's version and files filled in. Refuses one
-/// that the store's format level does not allow.
+/// Returns a new field in its stored form, with its analyzer's version and files filled in.
 pub(super) async fn assign(proxy: &Proxy, mut field: FieldSchema) -> Result<FieldSchema, Failure> {
     terms::stop_words_of(&field)?;
-    for feature in holdfast_segment::new_features(&field) {
-        let allowed = proxy.snapshot().format_level().check(feature);
-        allowed.map_err(|e| {
-            e.within(format_args!("field {}", field.name))
-                .caused_by(Cause::Field)
-        })?;
-    }
     let files = file_resource::contents(proxy, files::named_by(&field)).await;
     let files = files.map_err(|e| e.within(format_args!("field {}", field.name)))?;
     version::assign_with_files(&mut field, &files);

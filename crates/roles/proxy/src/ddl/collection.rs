@@ -282,12 +282,19 @@ pub(crate) async fn describe(
     Ok(description(database, id, &meta))
 }
 
+/// The schema as clients know it.
+pub(crate) fn wire_schema(
+    meta: &CollectionMeta,
+) -> holdfast_proto::milvus::schema::CollectionSchema {
+    schema::to_wire(&as_sent(&meta.schema), &meta.name)
+}
+
 fn description(
     database: &str,
     database_id: DatabaseId,
     meta: &CollectionMeta,
 ) -> milvus::DescribeCollectionResponse {
-    let mut shown = schema::to_wire(&as_sent(&meta.schema), &meta.name);
+    let mut shown = wire_schema(meta);
     let zone = meta.zone();
     for field in &mut shown.fields {
         schema::show_default_in(field, &zone);

@@ -59,7 +59,7 @@ fn every_call_of_the_service_is_listed_once() {
         listed.keys().map(String::as_str).collect::<BTreeSet<_>>(),
         expect
     );
-    assert_eq!(expect.len(), 149);
+    assert_eq!(expect.len(), 150);
 }
 
 #[test]

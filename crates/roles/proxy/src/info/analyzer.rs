@@ -3,10 +3,8 @@
 use holdfast_proto::{milvus::milvus, status};
 use holdfast_runtime::MemoryKind;
 use holdfast_segment::{CancelOnDrop, cancellable};
-use holdfast_text::{
-    Analyzer, FieldAnalyzer, files, is_multilingual, matching::TextQuery, term_id,
-};
-use holdfast_types::{Coded, Failure, NewFeature, limits::MAX_VARCHAR_LENGTH};
+use holdfast_text::{Analyzer, FieldAnalyzer, files, matching::TextQuery, term_id};
+use holdfast_types::{Coded, Failure, limits::MAX_VARCHAR_LENGTH};
 use serde::Deserialize;
 
 use crate::{Proxy, ddl::file_resource, resolve, session::Caller};
@@ -181,13 +179,6 @@ impl Analyzers {
 
 /// The analyzer of a definition, which can take long to build.
 async fn analyzer(proxy: &Proxy, params: String) -> Result<Analyzer, Failure> {
-    // Clients try a definition here to learn whether a field can have it.
-    if is_multilingual(&params) {
-        proxy
-            .snapshot()
-            .format_level()
-            .check(NewFeature::MultilingualTokenizer)?;
-    }
     let files = file_resource::contents(proxy, files::named_in(&params)).await;
     let files = files.map_err(|e| e.within("analyzer_params"))?;
     let made = proxy

@@ -518,6 +518,7 @@ impl View {
             view: self.read.clone(),
             rows: rows.to_vec(),
             fields: fields.to_vec(),
+            at: self.ts,
         };
         let from_streams = |part| {
             let fetched = proxy.streams.fetch(part);

@@ -18,7 +18,7 @@ use holdfast_proto::{
     field_data::payload,
     milvus::schema::{FieldData, field_data::Field, scalar_field::Data},
 };
-use holdfast_types::{DataType, Failure, FieldSchema, columns::arrow_type};
+use holdfast_types::{DataType, Failure, FieldSchema, PkList, columns::arrow_type};
 
 /// What the given elements do to the stored ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,6 +72,7 @@ pub(crate) fn apply(
     stored: &ArrayRef,
     given: &ArrayRef,
     old: &[Option<usize>],
+    keys: &PkList,
 ) -> Result<ArrayRef, Failure> {
     let (Some(stored), Some(given)) = (stored.as_list_opt::<i32>(), given.as_list_opt::<i32>())
     else {
@@ -117,8 +118,9 @@ pub(crate) fn apply(
         let length = taken.len() - start;
         if length > capacity {
             return Err(Failure::invalid(format!(
-                "array length {length} exceeds max_capacity {capacity}: remove elements first, or raise the field's capacity ({capacity})[field={}][row number={row}]",
-                field.name
+                "array length {length} exceeds max_capacity {capacity}: remove elements first, or raise the field's capacity ({capacity})[field={}][key={}]",
+                field.name,
+                keys.get(row)
             )));
         }
         if i32::try_from(taken.len()).is_err() {

@@ -21,7 +21,7 @@ use super::rows::RequestColumns;
 /// A condition that was checked against its request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Condition {
-    field: FieldId,
+    pub(super) field: FieldId,
     allows_equal: bool,
     on_missing: MissingRowPolicy,
 }

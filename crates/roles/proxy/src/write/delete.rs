@@ -137,7 +137,7 @@ pub(crate) async fn delete(
     if let Some(records) = writer.into_records() {
         status
             .extra_info
-            .insert(DELETE_IDS.to_owned(), ids_of(records));
+            .insert(DELETE_IDS.to_owned(), ids_of(records, false));
     }
     Ok(milvus::MutationResult {
         status: Some(status),
@@ -149,18 +149,19 @@ pub(crate) async fn delete(
 }
 
 /// The ids that stand for exactly these records. One id for their whole period would include the
-/// deletes of other clients.
-fn ids_of(records: Vec<Timestamp>) -> String {
+/// changes of other clients.
+pub(super) fn ids_of(records: Vec<Timestamp>, is_update: bool) -> String {
     let ids = BTreeSet::from_iter(records).into_iter().map(|ts| DeleteId {
         first: ts,
         last: ts,
         is_large: None,
+        is_update,
     });
     Vec::from_iter(ids.map(|id| id.to_string())).join(",")
 }
 
 /// The stored keys for a client's keys.
-fn to_stored(namespace: Option<&Namespace>, keys: PkList) -> PkList {
+pub(super) fn to_stored(namespace: Option<&Namespace>, keys: PkList) -> PkList {
     match namespace {
         Some(namespace) => namespace.stored_keys(&keys),
         None => keys,

@@ -31,6 +31,7 @@ pub(crate) async fn drop_namespace(
         partition: PartitionId(0),
         rows: None,
         deletes: None,
+        updates: None,
     });
     let parts: Vec<WritePart> = parts.collect();
     let dropped = writer.on_each_channel(parts, |_, name, parts| {

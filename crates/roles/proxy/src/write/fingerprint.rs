@@ -34,6 +34,22 @@ impl Fingerprint for milvus::UpsertRequest {
     }
 }
 
+impl Fingerprint for milvus::UpdateRequest {
+    fn fingerprint(&self) -> u64 {
+        let head = format!(
+            "update {} {} {}",
+            self.dry_run, self.partition_name, self.filter
+        );
+        let values = self.filter_values.iter();
+        let values = values.map(|(name, value)| [name.as_bytes(), &value.encode_to_vec()].concat());
+        let items = (self.primary_keys.iter().map(Message::encode_to_vec))
+            .chain(self.assignments.iter().map(Message::encode_to_vec))
+            .chain(self.changes.iter().map(Message::encode_to_vec))
+            .chain(values);
+        hash(&head, self.namespace.as_deref(), items)
+    }
+}
+
 impl Fingerprint for milvus::DeleteRequest {
     fn fingerprint(&self) -> u64 {
         let head = format!("delete {} {}", self.partition_name, self.expr);

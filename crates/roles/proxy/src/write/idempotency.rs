@@ -18,7 +18,7 @@ use holdfast_node_api::write::{
     LoggedWrite, Receipt, ResolvedName, WriteLookup, WritePart, WriteRequest,
 };
 use holdfast_runtime::MemoryKind;
-use holdfast_types::{ChannelId, Code, Failure, PartitionId, PkList, ShardId, Timestamp};
+use holdfast_types::{ChannelId, Code, Failure, PkList, ShardId, Timestamp};
 
 use super::{
     fingerprint::{Fingerprint, words},
@@ -57,6 +57,26 @@ struct Key {
 
 /// The timestamp of a write, and how many rows it found.
 pub(super) type Written = (Timestamp, u64);
+
+/// One of the writes of an update.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Piece {
+    pub(super) ts: Timestamp,
+    /// How many of the update's keys the piece deals with.
+    pub(super) keys: usize,
+    /// How many rows it changes.
+    pub(super) changed: u64,
+}
+
+impl From<LoggedWrite> for Piece {
+    fn from(LoggedWrite { ts, receipt }: LoggedWrite) -> Self {
+        Self {
+            ts,
+            keys: receipt.first_key.unsigned_abs() as usize,
+            changed: receipt.found,
+        }
+    }
+}
 
 impl<'w> Writer<'w> {
     pub(super) fn without_key(proxy: &'w Proxy, meta: &'w CollectionMeta) -> Self {
@@ -268,6 +288,58 @@ impl<'w> Writer<'w> {
         Ok((ts.max(logged.ts), logged.receipt.found))
     }
 
+    /// The timestamp of the attempt that came first, so that all attempts read the same rows. `at` is
+    /// that of this attempt.
+    pub(super) async fn agree_on(&self, at: Timestamp) -> Result<Timestamp, Failure> {
+        let Some(key) = self.key else {
+            return Ok(at);
+        };
+        let logged = self.write_once(key, None, no_changes(), None, at.0).await?;
+        Ok(Timestamp(logged.receipt.found))
+    }
+
+    /// Writes one piece of a request on the channel of a shard, unless another attempt has written
+    /// the piece with this number there. Returns the piece that counts. `piece.ts` is the timestamp at
+    /// which its rows were read.
+    pub(super) async fn send_piece(
+        &self,
+        (shard, number): (u32, u64),
+        mut parts: Vec<WritePart>,
+        piece: Piece,
+    ) -> Result<Piece, Failure> {
+        let Some(key) = self.key.map(|key| key.of_piece(number)) else {
+            if parts.is_empty() {
+                return Ok(piece);
+            }
+            let (ts, _) = self.send(parts, Some(piece.ts), 0).await?;
+            return Ok(Piece { ts, ..piece });
+        };
+        // A piece without changes is logged too. A delayed attempt might otherwise find some.
+        parts.push(WritePart::empty(shard));
+        let receipt = Receipt {
+            fingerprint: key.fingerprint,
+            first_key: piece.keys as i64,
+            found: piece.changed,
+        };
+        let write = |_, name, parts| {
+            let request = self.request(name, parts, Some(piece.ts), key.request);
+            self.write_with_receipt(key, request, receipt)
+        };
+        let logged = self.on_each_channel(parts, write).await?.pop();
+        logged
+            .ok_or_else(|| Failure::internal("a piece has no channel"))?
+            .map(Piece::from)
+    }
+
+    /// The piece with this number that another attempt has written on the channel of a shard.
+    pub(super) async fn written_piece(
+        &self,
+        (shard, number): (u32, u64),
+    ) -> Result<Option<Piece>, Failure> {
+        let key = self.key.map(|key| key.of_piece(number));
+        Ok(self.find_under(key, shard).await?.map(Piece::from))
+    }
+
     /// Writes the parts of each channel. Either all owners refuse an outdated name, or none does.
     pub(super) async fn on_each_channel<T, F: Future<Output = Result<T, Failure>>>(
         &self,
@@ -333,7 +405,15 @@ impl<'w> Writer<'w> {
     }
 
     async fn find(&self, index: u32) -> Result<Option<LoggedWrite>, Failure> {
-        let Some(key) = self.key else {
+        self.find_under(self.key, index).await
+    }
+
+    async fn find_under(
+        &self,
+        key: Option<Key>,
+        index: u32,
+    ) -> Result<Option<LoggedWrite>, Failure> {
+        let Some(key) = key else {
             return Ok(None);
         };
         let lookup = WriteLookup {
@@ -361,12 +441,27 @@ impl<'w> Writer<'w> {
             first_key: self.first_key.load(Relaxed),
             found,
         };
+        self.write_with_receipt(key, request, receipt).await
+    }
+
+    async fn write_with_receipt(
+        &self,
+        key: Key,
+        request: WriteRequest,
+        receipt: Receipt,
+    ) -> Result<LoggedWrite, Failure> {
         let write = |request| self.proxy.streams.write_once(request, receipt);
         key.check(send::with_new_vectors(self.proxy, request, write).await?)
     }
 }
 
 impl Key {
+    /// The key of a piece. Piece 0 has that of its request.
+    fn of_piece(mut self, number: u64) -> Self {
+        self.request.1 ^= number;
+        self
+    }
+
     fn check(self, logged: LoggedWrite) -> Result<LoggedWrite, Failure> {
         let is_same = logged.receipt.fingerprint == self.fingerprint;
         is_same.then_some(logged).ok_or_else(reused)
@@ -383,10 +478,5 @@ pub(crate) fn reused() -> Failure {
 
 /// A write that only logs its receipt, on the channel of the first shard.
 fn no_changes() -> Vec<WritePart> {
-    vec![WritePart {
-        shard: 0,
-        partition: PartitionId(0),
-        rows: None,
-        deletes: None,
-    }]
+    vec![WritePart::empty(0)]
 }

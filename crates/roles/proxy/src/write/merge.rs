@@ -2,23 +2,57 @@
 
 use std::collections::HashMap;
 
-use arrow_array::{
-    Array, ArrayRef, RecordBatch, UInt32Array, builder::StringBuilder, cast::AsArray,
-};
+use arrow_array::{Array, ArrayRef, RecordBatch, UInt32Array};
 use arrow_schema::ArrowError;
 use arrow_select::{concat::concat, take::take};
 use holdfast_index::Cancel;
-use holdfast_types::{
-    CollectionSchema, Failure, FieldId, FieldSchema, Pk, PkList, columns, limits::MAX_JSON_BYTES,
-};
+use holdfast_segment::updates::update_batch;
+use holdfast_types::{CollectionSchema, Failure, FieldId, FieldSchema, Pk, PkList, columns};
+use serde_json::Number;
 
 use crate::write::{
     arrays::{self, ArrayOp},
-    json,
+    dynamic_keys::{self, ChangedKeys, KeyOp},
+    functions, increments,
     rows::{self, RequestColumns},
 };
 
-/// The changes that a partial upsert makes.
+/// The changes that depend on the stored values.
+#[derive(Debug, Default)]
+pub(crate) struct FieldOps {
+    /// Fields whose given values change the stored arrays instead of replacing them.
+    pub(crate) arrays: HashMap<FieldId, ArrayOp>,
+    /// Fields to which a number is added.
+    pub(crate) increments: HashMap<FieldId, Number>,
+    pub(crate) dynamic_keys: Vec<(String, KeyOp)>,
+}
+
+impl FieldOps {
+    /// Whether the new value of a field is computed from the stored one, if it changes at all.
+    pub(crate) fn reads(&self, field: &FieldSchema) -> bool {
+        field.is_dynamic
+            || self.arrays.contains_key(&field.id)
+            || self.increments.contains_key(&field.id)
+    }
+
+    /// The fields that change if these columns are given. The primary key is not among them.
+    pub(crate) fn changed_fields<'s>(
+        &self,
+        schema: &'s CollectionSchema,
+        given: &RequestColumns,
+    ) -> Vec<&'s FieldSchema> {
+        let is_changed = |field: &&FieldSchema| match given.column(field.id) {
+            _ if field.id == schema.client_primary().id => false,
+            column if field.is_dynamic => {
+                !self.dynamic_keys.is_empty() || column.is_some_and(dynamic_keys::sets_any)
+            }
+            column => column.is_some() || self.increments.contains_key(&field.id),
+        };
+        schema.fields.iter().filter(is_changed).collect()
+    }
+}
+
+/// The changes that a partial upsert or an update makes.
 pub(crate) struct Changes<'a> {
     /// The given fields.
     pub(crate) given: &'a RequestColumns,
@@ -26,8 +60,87 @@ pub(crate) struct Changes<'a> {
     pub(crate) keys: &'a PkList,
     /// The keys under which the rows are stored, if any differs from the given one.
     pub(crate) new_keys: Option<&'a PkList>,
-    /// Fields whose given values change the stored arrays instead of replacing them.
-    pub(crate) array_ops: &'a HashMap<FieldId, ArrayOp>,
+    pub(crate) ops: &'a FieldOps,
+}
+
+impl Changes<'_> {
+    /// The position in `old_keys` of each given key.
+    fn positions_in(&self, old_keys: &PkList) -> Vec<Option<usize>> {
+        let places: HashMap<Pk, usize> = old_keys.iter().zip(0..).collect();
+        self.keys
+            .iter()
+            .map(|key| places.get(&key).copied())
+            .collect()
+    }
+
+    /// The new values of a declared field, unless it stays as it is. `old` has the position in `stored`
+    /// of each row.
+    fn values(
+        &self,
+        field: &FieldSchema,
+        stored: &RecordBatch,
+        old: &[Option<usize>],
+    ) -> Result<Option<ArrayRef>, Failure> {
+        let before = || column_of(stored, field);
+        if let Some(by) = self.ops.increments.get(&field.id) {
+            return increments::apply(by, field, before()?, old, self.keys).map(Some);
+        }
+        match (self.given.column(field.id), self.ops.arrays.get(&field.id)) {
+            (Some(given), Some(op)) => {
+                arrays::apply(*op, field, before()?, given, old, self.keys).map(Some)
+            }
+            (given, _) => Ok(given.cloned()),
+        }
+    }
+
+    /// Like [`Self::values`], for the dynamic field.
+    fn dynamic_keys(
+        &self,
+        field: &FieldSchema,
+        stored: &RecordBatch,
+        old: &[Option<usize>],
+    ) -> Result<ChangedKeys, Failure> {
+        let (given, before) = (self.given.column(field.id), column_of(stored, field)?);
+        dynamic_keys::apply(field, given, &self.ops.dynamic_keys, before, old, self.keys)
+    }
+}
+
+fn column_of<'b>(stored: &'b RecordBatch, field: &FieldSchema) -> Result<&'b ArrayRef, Failure> {
+    columns::column(stored, field.id)
+        .ok_or_else(|| Failure::internal(format!("rows were read without field {}", field.name)))
+}
+
+/// The updates for the log: the stored keys, and the new values of the changed fields. All rows are among
+/// `stored`, whose keys are `old_keys`.
+///
+/// # Errors
+/// `InvalidArgument`: a new value does not fit its field.
+pub(crate) fn updates(
+    schema: &CollectionSchema,
+    changes: &Changes<'_>,
+    stored: &RecordBatch,
+    old_keys: &PkList,
+) -> Result<RecordBatch, Failure> {
+    let fields = changes.ops.changed_fields(schema, changes.given);
+    let mut old = Vec::new();
+    if fields.iter().any(|field| changes.ops.reads(field)) {
+        old = changes.positions_in(old_keys);
+    }
+    let mut changed = Vec::with_capacity(fields.len());
+    for field in fields {
+        let values = if field.is_dynamic {
+            Some(changes.dynamic_keys(field, stored, &old)?.patches)
+        } else {
+            changes.values(field, stored, &old)?
+        };
+        changed.extend(values.map(|values| (field, values)));
+    }
+    let by_id = changed
+        .iter()
+        .map(|(field, values)| (field.id, values.clone()));
+    functions::check_long_texts(schema, &by_id.collect())?;
+    let keys = changes.given.stored_keys(changes.keys.clone());
+    Ok(update_batch(schema, &keys, changed)?)
 }
 
 /// Whole rows, in the order of the given ones.
@@ -50,12 +163,8 @@ pub(crate) fn merge(
     old_keys: &PkList,
     cancel: &Cancel,
 ) -> Result<MergedRows, Failure> {
-    let places: HashMap<Pk, usize> = old_keys.iter().zip(0..).collect();
-    let old: Vec<Option<usize>> = changes
-        .keys
-        .iter()
-        .map(|key| places.get(&key).copied())
-        .collect();
+    let old = changes.positions_in(old_keys);
+    let changed = changes.ops.changed_fields(schema, changes.given);
     let inserted = old.iter().position(Option::is_none);
     let new_keys = changes.new_keys.map(PkList::to_array);
     let rows = rows::batch(schema, cancel, |field| {
@@ -68,11 +177,6 @@ pub(crate) fn merge(
         {
             return Ok(keys.clone());
         }
-        let before = || {
-            columns::column(stored, field.id).ok_or_else(|| {
-                Failure::internal(format!("rows were read without field {}", field.name))
-            })
-        };
         // Vectors of texts are given if their texts are.
         if let (None, Some(row), Some(function)) = (
             changes.given.column(field.id),
@@ -88,15 +192,15 @@ pub(crate) fn merge(
                 function.name
             )));
         }
-        match (
-            changes.given.column(field.id),
-            changes.array_ops.get(&field.id),
-        ) {
-            (None, _) => kept(field, before()?, &old, changes.keys),
-            (Some(given), Some(op)) => arrays::apply(*op, field, before()?, given, &old),
-            (Some(given), None) if field.is_dynamic => dynamic(field, before()?, given, &old),
-            (Some(given), None) => Ok(given.clone()),
-        }
+        let values = match field.is_dynamic {
+            true if changed.iter().all(|it| it.id != field.id) => None,
+            true => Some(changes.dynamic_keys(field, stored, &old)?.documents),
+            false => changes.values(field, stored, &old)?,
+        };
+        values.map_or_else(
+            || kept(field, column_of(stored, field)?, &old, changes.keys),
+            Ok,
+        )
     })?;
     Ok(MergedRows { rows, old })
 }
@@ -132,56 +236,6 @@ fn kept(
         .map_err(|_| Failure::internal("more stored rows than a request has keys"))?
         .into();
     take(source, &indices, None).map_err(|e| defect(field, &e))
-}
-
-/// The stored dynamic keys with the given ones merged into them.
-fn dynamic(
-    field: &FieldSchema,
-    stored: &ArrayRef,
-    given: &ArrayRef,
-    old: &[Option<usize>],
-) -> Result<ArrayRef, Failure> {
-    let (Some(stored), Some(given)) = (stored.as_string_opt::<i32>(), given.as_string_opt::<i32>())
-    else {
-        return Err(Failure::internal(format!(
-            "field {}: its column is not text",
-            field.name
-        )));
-    };
-    let mut column = StringBuilder::with_capacity(given.len(), given.values().len());
-    let mut bytes = 0_usize;
-    for (row, old) in old.iter().enumerate() {
-        let new = given.is_valid(row).then(|| given.value(row));
-        let before = old
-            .filter(|&old| stored.is_valid(old))
-            .map(|old| stored.value(old));
-        let text = match (before, new) {
-            (Some(before), Some(new)) => json::merge(before, new).ok_or_else(|| {
-                Failure::internal(format!(
-                    "field {}: a stored value is no JSON object",
-                    field.name
-                ))
-            })?,
-            (Some(text), None) | (None, Some(text)) => text.to_owned(),
-            (None, None) => "{}".to_owned(),
-        };
-        if text.len() > MAX_JSON_BYTES {
-            return Err(Failure::invalid(format!(
-                "the length ({}) of json exceeds max length ({MAX_JSON_BYTES})[field={}][row number={row}]",
-                text.len(),
-                field.name
-            )));
-        }
-        bytes = bytes.saturating_add(text.len());
-        if bytes > rows::ROWS_BYTES_MAX {
-            return Err(Failure::invalid(format!(
-                "field {}: the merged rows are too large, send fewer rows",
-                field.name
-            )));
-        }
-        column.append_value(text);
-    }
-    Ok(std::sync::Arc::new(column.finish()))
 }
 
 fn defect(field: &FieldSchema, error: &ArrowError) -> Failure {

@@ -3,54 +3,70 @@
 //!
 //! The write is stored only if none of its keys was written since they were read. So no change of
 //! another client gets lost in between. The rows of each channel are written, and retried,
-//! separately.
+//! separately. Where it can, the write has only the changed values of the rows that exist.
 
 use std::{
-    collections::{BTreeMap, HashMap, HashSet},
+    collections::{BTreeMap, HashSet},
     sync::Arc,
     time::Duration,
 };
 
 use arrow_array::RecordBatch;
 use futures::future::{join_all, try_join_all};
+use holdfast_history::takes_updates;
 use holdfast_index::Cancel;
-use holdfast_meta::CollectionMeta;
-use holdfast_node_api::{
-    read::Guarantee,
-    write::{WritePart, rows_bytes},
-};
+use holdfast_meta::{CollectionMeta, FormatLevel};
+use holdfast_node_api::write::WritePart;
 use holdfast_proto::milvus::milvus;
-use holdfast_runtime::{Backoff, MemoryKind};
-use holdfast_segment::{CancelOnDrop, QuerySpec};
+use holdfast_runtime::{
+    Backoff, MemoryKind, Reservation,
+    key_turns::{KeyHashes, KeyTurn},
+};
+use holdfast_segment::CancelOnDrop;
 use holdfast_types::{
-    ChannelId, Code, Coded, Failure, FieldId, Namespace, PartitionId, Pk, PkList, Timestamp,
+    ChannelId, Code, Coded, Failure, FieldId, FieldSchema, Namespace, Pk, PkList, Timestamp,
+    columns,
 };
 
 use super::condition::Condition;
 use crate::{
     Proxy,
-    read::{
-        output::Output,
-        view::{Scope, View, with_view},
-    },
-    resolve::{self, DEFAULT_PARTITION},
+    read::{output::Output, view::Scope},
     write::{
-        arrays::ArrayOp,
         embedding::{self, Extent},
         idempotency::{Writer, Written},
         insert::{Effort, mutation_result},
-        merge::{Changes, MergedRows, merge},
+        merge::{self, Changes, FieldOps, MergedRows, merge},
         request::check_all_loaded,
-        row_router::{RowRouter, channels, delete_parts},
-        rows::{ROWS_BYTES_MAX, RequestColumns, keys_in},
+        row_router::{RowRouter, channels, delete_parts, update_parts},
+        rows::RequestColumns,
         send::outcome,
+        stored_rows::{self, Selection, StoredRows},
     },
 };
 
 /// The pauses after conflicts.
-const BACKOFF: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(64));
+pub(super) const BACKOFF: Backoff =
+    Backoff::new(Duration::from_millis(1), Duration::from_millis(64));
 
-/// A partial upsert that was checked.
+/// What happens to a key without a row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OnMissing {
+    Insert,
+    Refuse,
+    Skip,
+}
+
+/// How the changes of stored rows are logged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Form {
+    /// As the keys and the changed values.
+    Updates,
+    /// As whole rows.
+    Rows,
+}
+
+/// A partial upsert that was checked, or a piece of an update.
 #[derive(Clone)]
 pub(crate) struct PartialUpsert {
     pub(crate) given: RequestColumns,
@@ -58,14 +74,14 @@ pub(crate) struct PartialUpsert {
     pub(crate) keys: PkList,
     /// If the server generates keys, the one that each row gets if its given key has no row.
     pub(crate) new_keys: Option<PkList>,
-    pub(crate) array_ops: HashMap<FieldId, ArrayOp>,
+    pub(crate) ops: Arc<FieldOps>,
     pub(crate) router: RowRouter,
     pub(crate) namespace: Option<Namespace>,
     /// Whether the request names a partition. If so, rows from other partitions move there;
     /// otherwise each row stays where it is.
     pub(crate) names_partition: bool,
-    /// Whether a key without a row is refused.
-    pub(crate) only_updates: bool,
+    pub(crate) selection: Selection,
+    pub(crate) on_missing: OnMissing,
     /// Whether the given rows replace the stored ones, instead of being merged into them.
     pub(crate) has_whole_rows: bool,
     pub(crate) condition: Option<Condition>,
@@ -75,8 +91,94 @@ pub(crate) struct PartialUpsert {
 
 impl PartialUpsert {
     /// The given keys in the form that chooses their shards.
-    fn stored_keys(&self) -> PkList {
+    pub(super) fn stored_keys(&self) -> PkList {
         self.given.stored_keys(self.keys.clone())
+    }
+
+    /// Where the rows are looked for. Those of an upsert are changed in whatever partition they are.
+    pub(super) fn scope(&self) -> Scope {
+        match &self.namespace {
+            Some(namespace) => Scope::Namespace(namespace.clone()),
+            None => Scope::from(self.selection.partitions.clone()),
+        }
+    }
+
+    pub(super) fn form(&self, proxy: &Proxy, meta: &CollectionMeta) -> Form {
+        let changed = self.ops.changed_fields(&meta.schema, &self.given);
+        let may_move = self.names_partition && meta.partitions.len() > 1;
+        let is_update = !self.has_whole_rows
+            && !may_move
+            && !changed.is_empty()
+            && changed.iter().all(|field| takes_updates(meta, field))
+            && proxy.snapshot().format_level() >= FormatLevel::V7;
+        if is_update { Form::Updates } else { Form::Rows }
+    }
+
+    /// The fields of the stored rows that are read. Local functions recompute their outputs.
+    pub(super) fn stored_fields(&self, meta: &CollectionMeta, form: Form) -> Vec<FieldId> {
+        let schema = &meta.schema;
+        let changed = self.ops.changed_fields(schema, &self.given);
+        let is_needed = |field: &&FieldSchema| match form {
+            _ if field.id == schema.client_primary().id => true,
+            _ if self.has_whole_rows => false,
+            Form::Rows => !field.is_stored_key() && !schema.is_computed(field.id),
+            Form::Updates => {
+                self.condition.is_some_and(|it| it.field == field.id)
+                    || (self.ops.reads(field) && changed.iter().any(|it| it.id == field.id))
+            }
+        };
+        schema
+            .fields
+            .iter()
+            .filter(is_needed)
+            .map(|field| field.id)
+            .collect()
+    }
+
+    /// Waits for the earlier writes of this proxy that read rows with these keys. They would make
+    /// each other start over.
+    pub(super) async fn turn(
+        &self,
+        proxy: &Proxy,
+        meta: &CollectionMeta,
+        keys: PkList,
+    ) -> Result<KeyTurn, Failure> {
+        let keys = self.given.stored_keys(keys);
+        let hashing = proxy.pool.run_sized(keys.bytes(), move || {
+            KeyHashes::of(&Vec::from_iter(keys.iter()), true)
+        });
+        proxy
+            .key_turns
+            .turn(&proxy.pool, meta.id, hashing.await?)
+            .await
+    }
+
+    /// Adds the vectors of functions that the collection has got since. Without this, a new text would
+    /// keep the vector that such a function has given the old text.
+    pub(super) async fn add_new_vectors(
+        &mut self,
+        proxy: &Proxy,
+        meta: &CollectionMeta,
+    ) -> Result<Reservation, Failure> {
+        let extent = if self.has_whole_rows {
+            Extent::Rows
+        } else {
+            Extent::Fields
+        };
+        let given = self.given.clone();
+        let embedded = embedding::add_vectors(proxy, &meta.schema, given, extent, Effort::Whole);
+        let (given, memory, _) = Box::pin(embedded).await?;
+        self.given = given;
+        Ok(memory)
+    }
+
+    fn changes<'a>(&'a self, new_keys: Option<&'a PkList>) -> Changes<'a> {
+        Changes {
+            given: &self.given,
+            keys: &self.keys,
+            new_keys,
+            ops: &self.ops,
+        }
     }
 
     /// One upsert for the rows of each channel. Rows must keep their keys, or they would change
@@ -106,7 +208,8 @@ impl PartialUpsert {
             given,
             new_keys,
             request_rows,
-            array_ops: self.array_ops.clone(),
+            ops: Arc::clone(&self.ops),
+            selection: self.selection.clone(),
             router: self.router.clone(),
             namespace: self.namespace.clone(),
             ..*self
@@ -138,16 +241,6 @@ fn final_keys(given: &PkList, generated: &PkList, inserted: &[u32]) -> PkList {
     both.map(key).collect()
 }
 
-/// Rows as they were stored at one point in time.
-struct StoredRows {
-    at: Timestamp,
-    keys: PkList,
-    /// The fields of the rows. `None` if whole rows replace them.
-    rows: Option<RecordBatch>,
-    /// The partition of each row, if rows stay where they are and may be in different ones.
-    partitions: Option<Vec<PartitionId>>,
-}
-
 /// Changes the given fields of stored rows, and inserts rows that do not exist.
 pub(super) async fn upsert(
     proxy: &Proxy,
@@ -160,7 +253,7 @@ pub(super) async fn upsert(
             .map_err(|f| f.within("a partial upsert reads its rows, but failed to query"))?;
     }
     let every = Output {
-        fields: stored_fields(meta, &partial),
+        fields: partial.stored_fields(meta, partial.form(proxy, meta)),
         ..Output::default()
     };
     let bytes = every
@@ -174,6 +267,7 @@ pub(super) async fn upsert(
                 .within("partial upsert: send fewer rows at a time, or raise memory_budget")
         })?;
 
+    let _turn = partial.turn(proxy, meta, partial.keys.clone()).await?;
     let (given_keys, new_keys) = (partial.keys.clone(), partial.new_keys.clone());
     let has_whole_rows = partial.has_whole_rows;
 
@@ -231,24 +325,16 @@ pub(super) async fn upsert(
     })
 }
 
-/// The fields that are read and written back. Local functions recompute the others.
-fn stored_fields(meta: &CollectionMeta, partial: &PartialUpsert) -> Vec<FieldId> {
-    if partial.has_whole_rows {
-        return vec![meta.schema.client_primary().id];
-    }
-    let fields = meta.schema.fields.iter().filter(|f| !f.is_stored_key());
-    let fields = fields.map(|f| f.id);
-    fields.filter(|id| !meta.schema.is_computed(*id)).collect()
-}
-
 /// A write that is valid if none of its keys was written since they were read.
-struct Attempt {
-    parts: Vec<WritePart>,
-    read_at: Timestamp,
+pub(super) struct Attempt {
+    pub(super) parts: Vec<WritePart>,
+    pub(super) read_at: Timestamp,
+    /// The size of the stored rows that were read.
+    pub(super) read_bytes: u64,
     /// The positions in the request of the rows that do not exist.
     inserted: Vec<u32>,
     /// The positions of the rows in the request. Empty if none has passed the condition.
-    request_rows: Vec<u32>,
+    pub(super) request_rows: Vec<u32>,
 }
 
 /// What was written on a channel.
@@ -303,32 +389,28 @@ async fn next_step(
     }
 }
 
-async fn prepare(
+/// Reads the rows, and builds the write that changes them.
+pub(super) async fn prepare(
     proxy: &Proxy,
     meta: &Arc<CollectionMeta>,
     partial: &Arc<PartialUpsert>,
 ) -> Result<Attempt, Failure> {
-    let fields = &stored_fields(meta, partial);
-    // Rows are changed in whatever partition they are.
-    let scope = partial
-        .namespace
-        .clone()
-        .map_or(Scope::Everywhere, Scope::Namespace);
-    let before = if partial.has_whole_rows && check_all_loaded(meta).is_err() {
-        ask_owners(proxy, meta, partial).await?
-    } else {
-        with_view!(proxy, meta, scope, Guarantee::Strong, |view| read(
-            proxy, view, partial, fields
-        ))?
-    };
+    let form = partial.form(proxy, meta);
+    let before = stored_rows::latest(proxy, meta, partial, form).await?;
 
+    let bytes = match form {
+        Form::Updates => partial.given.value_bytes() + before.bytes(),
+        Form::Rows => u64::MAX,
+    };
     let meta = Arc::clone(meta);
     let partial = Arc::clone(partial);
     let waiting = CancelOnDrop::new();
     let cancel = waiting.flag();
     proxy
         .pool
-        .run(move || changes(&meta, &partial, before, &cancel))
+        .run_sized(bytes, move || {
+            changes(&meta, &partial, before, form, &cancel)
+        })
         .await?
 }
 
@@ -371,129 +453,11 @@ async fn write(
         // A field that was added meanwhile is a conflict too.
         let current = proxy.snapshot().collection(meta.id).cloned();
         let current = current.as_ref().unwrap_or(meta);
-        // Without this, a new text would keep the vector that a new function has given the old text.
-        let extent = if partial.has_whole_rows {
-            Extent::Rows
-        } else {
-            Extent::Fields
-        };
-        let given = partial.given.clone();
-        let embedded = embedding::add_vectors(proxy, &current.schema, given, extent, Effort::Whole);
-        let (given, _vectors, _) = Box::pin(embedded).await?;
-        Arc::make_mut(&mut partial).given = given;
+        let _vectors = Arc::make_mut(&mut partial)
+            .add_new_vectors(proxy, current)
+            .await?;
         step = next_step(proxy, current, writer, &partial).await?;
     }
-}
-
-/// Reads the stored rows with the keys of the upsert.
-async fn read(
-    proxy: &Proxy,
-    view: &View,
-    partial: &PartialUpsert,
-    fields: &[FieldId],
-) -> Result<StoredRows, Failure> {
-    let spec = by_keys(proxy, view, partial.keys.clone(), fields);
-    let rows = view.query(proxy, spec, false).await?.batch;
-    if rows_bytes(&rows) > ROWS_BYTES_MAX as u64 {
-        return Err(Failure::invalid(format!(
-            "the stored rows of the keys take more than {ROWS_BYTES_MAX} bytes, send fewer rows at a time"
-        )));
-    }
-    let stay = !partial.names_partition
-        && matches!(partial.router, RowRouter::One(_))
-        && view.meta.partitions.len() > 1;
-    let keys = keys_in(&rows, &view.meta.schema)?;
-    let partitions = if stay {
-        Some(partitions_of(proxy, view, &keys).await?)
-    } else {
-        None
-    };
-    Ok(StoredRows {
-        at: view.ts,
-        keys,
-        rows: (!partial.has_whole_rows).then_some(rows),
-        partitions,
-    })
-}
-
-/// Asks the owners of the shards which keys have a row, because no query reaches all partitions.
-async fn ask_owners(
-    proxy: &Proxy,
-    meta: &CollectionMeta,
-    partial: &PartialUpsert,
-) -> Result<StoredRows, Failure> {
-    // Take the timestamp first, so that a row that changes meanwhile is a conflict.
-    let streams = &proxy.streams;
-    let point = streams
-        .read_point(meta.id.into(), Guarantee::Strong)
-        .await?;
-    let live = streams.find_live_keys(meta.id.into(), partial.stored_keys());
-    let live = live.await.map_err(|mut failure| {
-        // The router does not wait for an owner that may lack this call.
-        if failure.code == Code::Unsupported {
-            failure.code = Code::Unavailable;
-        }
-        failure.within("the upsert must find out which of its keys have a row")
-    })?;
-    Ok(StoredRows {
-        at: point.ts,
-        keys: meta.schema.client_keys(live.keys.into_iter().collect())?,
-        rows: None,
-        partitions: None,
-    })
-}
-
-/// Builds a query for `fields` of the rows with these keys.
-fn by_keys(proxy: &Proxy, view: &View, keys: PkList, fields: &[FieldId]) -> QuerySpec {
-    QuerySpec {
-        filter: None,
-        keys: Some(keys),
-        fields: fields.to_vec(),
-        limit: None,
-        after: None,
-        at: view.ts,
-        ttl_before: resolve::expired_before(proxy, &view.meta),
-        one_per_namespace: false,
-    }
-}
-
-/// The partition of each of these keys, which all have a row.
-///
-/// Rows do not say which partition they are in. So one partition after the other is searched for
-/// the keys that were not found yet.
-async fn partitions_of(
-    proxy: &Proxy,
-    view: &View,
-    keys: &PkList,
-) -> Result<Vec<PartitionId>, Failure> {
-    let primary = view.meta.schema.client_primary();
-    let partitions = &view.meta.partitions;
-    let mut missing: HashSet<Pk> = keys.iter().collect();
-    let mut found_in: HashMap<Pk, PartitionId> = HashMap::new();
-    let default_first = partitions.iter().filter(|p| p.name == DEFAULT_PARTITION);
-    for partition in default_first.chain(partitions.iter().filter(|p| p.name != DEFAULT_PARTITION))
-    {
-        if missing.is_empty() {
-            break;
-        }
-        let mut one = view.clone();
-        one.read.partitions = Some([partition.id].into());
-        let wanted = missing.iter().cloned().collect();
-        let spec = by_keys(proxy, view, wanted, &[primary.id]);
-        let found = one.query(proxy, spec, false).await?;
-        for key in keys_in(&found.batch, &view.meta.schema)?.iter() {
-            missing.remove(&key);
-            found_in.insert(key, partition.id);
-        }
-    }
-    let partitions = keys.iter().map(|key| found_in.get(&key).copied());
-    // The partition was created or dropped after this call had read the catalog.
-    partitions.collect::<Option<_>>().ok_or_else(|| {
-        Failure::new(
-            Code::Conflict,
-            "a row is in a partition that was created or dropped in between",
-        )
-    })
 }
 
 /// The write that changes the rows.
@@ -501,31 +465,42 @@ fn changes(
     meta: &CollectionMeta,
     partial: &PartialUpsert,
     before: StoredRows,
+    form: Form,
     cancel: &Cancel,
 ) -> Result<Attempt, Failure> {
+    let read_bytes = before.bytes();
     let old_keys = before.keys;
-    let stored: HashSet<Pk> = old_keys.iter().collect();
-    if partial.only_updates
-        && let Some(key) = partial.keys.iter().find(|key| !stored.contains(key))
-    {
+    // Each key is given once, so all have rows if the numbers agree.
+    let stored: Option<HashSet<Pk>> =
+        (old_keys.len() < partial.keys.len()).then(|| old_keys.iter().collect());
+    let split = |keys: &PkList| -> (Vec<u32>, Vec<u32>) {
+        let has_row = |row: &u32| {
+            stored
+                .as_ref()
+                .is_none_or(|it| it.contains(&keys.get(*row as usize)))
+        };
+        (0..keys.len() as u32).partition(has_row)
+    };
+    let (found, missing) = split(&partial.keys);
+    if let (OnMissing::Refuse, Some(row)) = (partial.on_missing, missing.first()) {
+        let key = partial.keys.get(*row as usize);
         return Err(Failure::invalid(format!(
             "no row has the key {key}, so it can't be updated"
         )));
     }
-    let passed = match partial.condition.zip(before.rows.as_ref()) {
-        Some((condition, rows)) => Some(partial.take(
-            meta,
-            condition.passing(&partial.given, &partial.keys, rows, &old_keys)?,
-        )?),
-        None => None,
+    let passing = match partial.condition.zip(before.rows.as_ref()) {
+        Some((condition, rows)) => {
+            Some(condition.passing(&partial.given, &partial.keys, rows, &old_keys)?)
+        }
+        None => (partial.on_missing == OnMissing::Skip && !missing.is_empty()).then_some(found),
     };
+    let passed = passing.map(|rows| partial.take(meta, rows)).transpose()?;
     let partial = passed.as_ref().unwrap_or(partial);
-    let missing = (0..).zip(partial.keys.iter());
-    let missing = missing.filter_map(|(row, key)| (!stored.contains(&key)).then_some(row));
-    let missing: Vec<u32> = missing.collect();
+    let (found, missing) = split(&partial.keys);
     let mut attempt = Attempt {
         parts: Vec::new(),
         read_at: before.at,
+        read_bytes,
         inserted: missing
             .iter()
             .map(|row| partial.request_rows[*row as usize])
@@ -537,13 +512,28 @@ fn changes(
     }
     let generated = partial.new_keys.as_ref().filter(|_| !missing.is_empty());
     let new_keys = generated.map(|new| final_keys(&partial.keys, new, &missing));
-    attempt.parts = if let Some(old_rows) = &before.rows {
-        let what = Changes {
-            given: &partial.given,
-            keys: &partial.keys,
-            new_keys: new_keys.as_ref(),
-            array_ops: &partial.array_ops,
-        };
+    attempt.parts = if let (Form::Updates, Some(old_rows)) = (form, &before.rows) {
+        let mut parts = Vec::new();
+        if !found.is_empty() {
+            let existing = (!missing.is_empty())
+                .then(|| partial.take(meta, found))
+                .transpose()?;
+            let what = existing.as_ref().unwrap_or(partial).changes(None);
+            parts = update_parts(
+                meta,
+                merge::updates(&meta.schema, &what, old_rows, &old_keys)?,
+            )?;
+        }
+        if !missing.is_empty() {
+            let new = partial.take(meta, missing.clone())?;
+            let what = new.changes(new.new_keys.as_ref());
+            let none = RecordBatch::new_empty(columns::row_schema(&meta.schema));
+            let merged = merge(&meta.schema, &what, &none, &PkList::Int(Vec::new()), cancel)?;
+            parts.extend(new.router.parts(meta, merged.rows)?);
+        }
+        parts
+    } else if let Some(old_rows) = &before.rows {
+        let what = partial.changes(new_keys.as_ref());
         let MergedRows { rows, old } = merge(&meta.schema, &what, old_rows, &old_keys, cancel)?;
         match (&partial.router, before.partitions) {
             (RowRouter::One(default), Some(stored)) => {

@@ -108,26 +108,53 @@ impl RowRouter {
         }
         parts
             .into_iter()
-            .map(|((shard, partition), indices)| {
-                let part = take_record_batch(&rows, &UInt32Array::from(indices)).map_err(|e| {
-                    Failure::internal(format!("rows of a shard can't be taken: {e}"))
-                })?;
-                part_of(shard, partition, part)
-            })
+            .map(|((shard, partition), at)| part_of(shard, partition, rows_at(&rows, at)?))
             .collect()
     }
 }
 
 /// The part that stores these rows.
 fn part_of(shard: u32, partition: PartitionId, rows: RecordBatch) -> Result<WritePart, Failure> {
-    let rows = EncodedRows::encode(rows)
-        .map_err(|e| Failure::internal(format!("rows can't be encoded for the log: {e}")))?;
     Ok(WritePart {
-        shard,
         partition,
-        rows: Some(rows),
-        deletes: None,
+        rows: Some(encoded(rows)?),
+        ..WritePart::empty(shard)
     })
+}
+
+fn encoded(rows: RecordBatch) -> Result<EncodedRows, Failure> {
+    EncodedRows::encode(rows)
+        .map_err(|e| Failure::internal(format!("rows can't be encoded for the log: {e}")))
+}
+
+fn rows_at(rows: &RecordBatch, positions: Vec<u32>) -> Result<RecordBatch, Failure> {
+    take_record_batch(rows, &UInt32Array::from(positions))
+        .map_err(|e| Failure::internal(format!("rows of a shard can't be taken: {e}")))
+}
+
+/// The write that logs a batch of updates: one part per shard.
+pub(crate) fn update_parts(
+    meta: &CollectionMeta,
+    updates: RecordBatch,
+) -> Result<Vec<WritePart>, Failure> {
+    let part = |shard, updates| {
+        Ok(WritePart {
+            updates: Some(encoded(updates)?),
+            ..WritePart::empty(shard)
+        })
+    };
+    if meta.shards.len() == 1 {
+        return Ok(vec![part(0, updates)?]);
+    }
+    let primary = meta.schema.primary();
+    let mut of_shards: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
+    for (row, key) in (0..).zip(keys_of(column(&updates, primary.id)?, primary)?.iter()) {
+        of_shards.entry(shard(meta, &key)).or_default().push(row);
+    }
+    let parts = of_shards.into_iter();
+    parts
+        .map(|(shard, rows)| part(shard, rows_at(&updates, rows)?))
+        .collect()
 }
 
 /// The write that deletes the rows with these stored keys: one part per shard.
@@ -149,6 +176,7 @@ pub fn delete_parts(meta: &CollectionMeta, keys: &PkList) -> Result<Vec<WritePar
         partition,
         rows: None,
         deletes: Some(keys.into_iter().collect()),
+        updates: None,
     };
     Ok(parts.into_iter().map(part).collect())
 }

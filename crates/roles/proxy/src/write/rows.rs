@@ -28,6 +28,29 @@ pub(crate) struct RequestColumns {
 }
 
 impl RequestColumns {
+    /// One row that has no values yet.
+    pub(crate) fn one_row(
+        schema: &CollectionSchema,
+        namespace: Option<Namespace>,
+    ) -> Result<Self, Failure> {
+        let namespaces = RowNamespaces::of(schema, namespace, None, 1)?;
+        Ok(Self {
+            rows: 1,
+            columns: HashMap::new(),
+            bytes: namespaces.bytes(1),
+            namespaces,
+        })
+    }
+
+    /// The size of the values, without the unused capacity of their buffers.
+    pub(crate) fn value_bytes(&self) -> u64 {
+        let sizes = self
+            .columns
+            .values()
+            .map(|it| it.to_data().get_slice_memory_size());
+        sizes.flatten().sum::<usize>() as u64
+    }
+
     /// Selects the rows at these indexes. There must be at least one.
     pub(crate) fn take(&self, rows: &UInt32Array) -> Result<Self, Failure> {
         let taken = self.columns.iter().map(|(field, column)| {

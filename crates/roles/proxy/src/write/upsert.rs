@@ -28,10 +28,12 @@ use crate::{
         functions,
         idempotency::Writer,
         insert::{Effort, mutation_result, read_columns},
-        partial::{self, PartialUpsert},
+        merge::FieldOps,
+        partial::{self, OnMissing, PartialUpsert},
         request::{check_no_principal, check_schema},
         row_router::{RowRouter, channels},
         rows::{field_of, part_of_struct},
+        stored_rows::Selection,
         visibility::check_stays_visible,
     },
 };
@@ -116,11 +118,19 @@ pub(crate) async fn upsert(
             given,
             keys,
             new_keys,
-            array_ops,
+            ops: Arc::new(FieldOps {
+                arrays: array_ops,
+                ..FieldOps::default()
+            }),
             router,
             namespace,
             names_partition,
-            only_updates,
+            on_missing: if only_updates {
+                OnMissing::Refuse
+            } else {
+                OnMissing::Insert
+            },
+            selection: Selection::default(),
             has_whole_rows: !is_partial,
             condition,
             request_rows: (0..rows).collect(),

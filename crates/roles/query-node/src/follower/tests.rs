@@ -67,6 +67,7 @@ fn deletes(lsn: Lsn, key: i64) -> WalEntry {
         partition: PartitionId(1),
         rows: None,
         deletes: Some(PkList::Int(vec![key])),
+        updates: None,
     };
     let record = EncodedRecord::write(id.collection, None, &[part]);
     WalEntry {
@@ -135,6 +136,7 @@ pub(crate) fn entry(covers: u64) -> SegmentEntry {
         sector: Sector::ROOT,
         first_delete: None,
         fields: Vec::new(),
+        updates: None,
     }
 }
 

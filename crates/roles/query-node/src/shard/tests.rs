@@ -1,7 +1,7 @@
 //! Which versions are served, how long deletes are kept, and what a reset refuses.
 
 use arrow_array::{Int64Array, RecordBatch};
-use holdfast_segment::{Compression, GrowingSegment};
+use holdfast_segment::{Compression, GrowingSegment, SealedSegment};
 use holdfast_storage::{Digest, IndexEntry, ObjectInfo, paths};
 use holdfast_types::{
     CollectionId, CollectionSchema, DataType, Epoch, FieldId, FieldSchema, FileRole, IndexId,
@@ -55,7 +55,7 @@ fn deletes_are_kept_while_an_older_version_is_read() {
     let first = shard.new_view(manifest(&shard, 1, 10), 1);
     shard.publish(Arc::clone(&first), SECOND);
     for lsn in 11..=30 {
-        shard.apply(Lsn(lsn), Timestamp(lsn), Vec::new());
+        shard.apply(Lsn(lsn), Timestamp(lsn), ShardChanges::default());
     }
     let second = shard.new_view(manifest(&shard, 2, 20), 1);
     shard.publish(Arc::clone(&second), 2 * SECOND);

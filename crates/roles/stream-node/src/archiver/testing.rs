@@ -137,6 +137,7 @@ impl Owner {
             partition: meta.partitions[0].id,
             rows: Some(EncodedRows::encode(batch).unwrap()),
             deletes: None,
+            updates: None,
         };
         let write = WriteRequest {
             name: None,

@@ -6,21 +6,19 @@
 use std::sync::Arc;
 
 use holdfast_crypto::DataKey;
+use holdfast_history::{field_ids, primary_keys, takes_updates};
 use holdfast_meta::CollectionMeta;
 use holdfast_node_api::write::{Receipt, WriteAck, WritePart, WriteRequest};
-use holdfast_runtime::{MemoryBudget, MemoryKind, Reservation};
-use holdfast_types::{
-    Code, Coded, CollectionId, Failure, Namespace, PartitionId, PkList, ShardId, Timestamp,
-};
-use holdfast_wal::record::{EncodedRecord, ImportRecord, Record, WriteRecord};
+use holdfast_runtime::{MemoryBudget, MemoryKind, Reservation, key_turns::KeyTurn};
+use holdfast_types::{Code, Coded, CollectionId, Failure, Namespace, PkList, ShardId, Timestamp};
+use holdfast_wal::record::{EncodedRecord, ImportRecord, Record, WriteCounts, WriteRecord};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::{Channel, PERMIT_BYTES, sequencing::NewWrite};
 use crate::{
     channel_state::{RowKeys, SMALL_WRITE_BYTES, row_keys},
     metrics,
-    shard::write_bytes,
-    writing_keys::KeyTurn,
+    shard::part_bytes,
 };
 
 /// A record that only lacks its timestamp.
@@ -29,6 +27,8 @@ pub(super) struct PreparedRecord {
     pub(super) record: Record,
     /// The primary keys of the rows of each part.
     pub(super) keys: RowKeys,
+    /// The primary keys of the updated rows.
+    pub(super) updated_keys: Vec<PkList>,
     /// The encoded record, which is appended to the log.
     pub(super) encoded: EncodedRecord,
     /// The memory for `encoded`, until the log has it.
@@ -46,6 +46,7 @@ impl PreparedRecord {
         Self {
             record,
             keys,
+            updated_keys: Vec::new(),
             encoded,
             queued,
         }
@@ -66,7 +67,7 @@ impl PreparedRecord {
         let primary = meta.schema.primary().id;
         if receipt.is_some() {
             // In the log, an empty part would end the growing segments.
-            parts.retain(|part| part.rows.is_some() || part.deletes.is_some());
+            parts.retain(|part| !part.is_empty());
         }
         let encryption = key.map(|key| (key, meta.next_field_id));
         let dropped = dropped_namespace.as_ref();
@@ -81,19 +82,51 @@ impl PreparedRecord {
             parts: parts.into_iter().map(WritePart::from).collect(),
         });
         let keys = row_keys(&record, Some(primary))?;
-        Ok(Self::new(record, keys, encoded, budget))
+        let updates = record
+            .parts()
+            .iter()
+            .filter_map(|part| part.updates.as_ref());
+        Ok(Self {
+            updated_keys: updates
+                .map(|it| primary_keys(it, primary))
+                .collect::<Result<_, _>>()?,
+            ..Self::new(record, keys, encoded, budget)
+        })
     }
 
-    /// Number of keys that the record writes or deletes.
+    /// Number of keys that the record writes, updates or deletes.
     pub(super) fn key_count(&self) -> usize {
         self.written_keys().map(PkList::len).sum()
     }
 
-    /// All keys that the record writes or deletes.
+    /// All keys that the record writes, updates or deletes.
     pub(super) fn written_keys(&self) -> impl Iterator<Item = &PkList> {
         let parts = self.record.parts().iter();
         let deletes = parts.filter_map(|part| part.deletes.as_ref());
-        deletes.chain(self.keys.iter().flatten())
+        deletes
+            .chain(self.keys.iter().flatten())
+            .chain(&self.updated_keys)
+    }
+}
+
+/// Refuses updates of a field that has stopped taking them since the proxy has looked.
+fn check_updates(meta: &CollectionMeta, request: &WriteRequest) -> Result<(), Failure> {
+    let updates = request
+        .parts
+        .iter()
+        .filter_map(|part| part.updates.as_deref());
+    // The first column has the keys.
+    let updated = updates.flat_map(|batch| field_ids(batch).skip(1));
+    let mut fields = updated.filter_map(|id| meta.schema.field_by_id(id));
+    match fields.find(|field| !takes_updates(meta, field)) {
+        None => Ok(()),
+        Some(field) => Err(Failure::new(
+            Code::Conflict,
+            format!(
+                "the definition of field {} has changed during the update: try again",
+                field.name
+            ),
+        )),
     }
 }
 
@@ -120,20 +153,14 @@ impl Channel {
         key_turn: Option<KeyTurn>,
     ) -> Result<WriteAck, Failure> {
         let started = self.node.components.clock.monotonic();
-        let parts = &request.parts;
-        let rows = parts.iter().filter_map(|p| p.rows.as_ref());
-        let rows: usize = rows.map(|rows| rows.num_rows()).sum();
-        let deletes = parts.iter().filter_map(|p| p.deletes.as_ref());
-        let deletes: usize = deletes.map(PkList::len).sum();
-        let bytes = |p: &WritePart| write_bytes(p.rows.as_deref(), p.deletes.as_ref());
-        let bytes: u64 = parts.iter().map(bytes).sum();
+        let counts = WriteCounts::of(&request.parts);
+        let bytes: u64 = request.parts.iter().map(part_bytes).sum();
         let result = self
             .write_reserved(request, receipt, dropped, key_turn, bytes)
             .await;
         match &result {
             Ok(_) => metrics::write_done(
-                rows,
-                deletes,
+                counts,
                 (self.node.components.clock.monotonic() - started).as_secs_f64(),
             ),
             Err(failure) => metrics::write_refused(failure.code.name()),
@@ -155,10 +182,17 @@ impl Channel {
         // need.
         let key = node.keys().write_key(request.collection).await?;
         let memory = self
-            .reserve(bytes, request.parts.iter().all(|part| part.rows.is_none()))
+            .reserve(
+                bytes,
+                request
+                    .parts
+                    .iter()
+                    .all(|part| part.rows.is_none() && part.updates.is_none()),
+            )
             .await?;
         let permit = self.permit(bytes).await?;
         let meta = self.check_partitions(&request)?;
+        check_updates(&meta, &request)?;
         let WriteRequest {
             collection: _,
             name: _,
@@ -288,12 +322,7 @@ impl Channel {
     /// # Errors
     /// The log takes no records at present.
     pub(crate) async fn end_segments(self: &Arc<Self>, shard: ShardId) -> Result<(), Failure> {
-        let nothing = WritePart {
-            shard: shard.index,
-            partition: PartitionId(0),
-            rows: None,
-            deletes: None,
-        };
+        let nothing = WritePart::empty(shard.index);
         let encoded = EncodedRecord::write(shard.collection, None, std::slice::from_ref(&nothing));
         let record = Record::Write(WriteRecord {
             ts: Timestamp::ZERO,
@@ -301,7 +330,7 @@ impl Channel {
             request: None,
             receipt: None,
             dropped_namespace: None,
-            parts: vec![nothing.into()],
+            parts: vec![WritePart::empty(shard.index)],
         });
         self.append_alone(record, encoded).await.map(drop)
     }

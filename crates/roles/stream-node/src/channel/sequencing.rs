@@ -10,7 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use holdfast_node_api::write::WriteAck;
-use holdfast_runtime::Reservation;
+use holdfast_runtime::{Reservation, key_turns::KeyTurn};
 use holdfast_types::{Code, Failure, Namespace, Pk, PkList, Timestamp, columns};
 use holdfast_wal::{AppendDone, record::Record};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
@@ -23,7 +23,6 @@ use super::{
 use crate::{
     channel_state::RowKeys,
     recent_keys::{RecentKeys, all_rows_in, all_rows_of},
-    writing_keys::KeyTurn,
 };
 
 /// The state that orders a channel's writes, guarded by its lock.
@@ -282,6 +281,7 @@ impl Channel {
                 PreparedRecord {
                     mut record,
                     keys,
+                    updated_keys: _,
                     encoded,
                     queued,
                 },

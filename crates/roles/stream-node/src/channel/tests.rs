@@ -24,6 +24,7 @@ fn request(collection: CollectionId, shard: u32) -> WriteRequest {
         partition: PartitionId(0),
         rows: None,
         deletes: Some(PkList::Int(vec![1])),
+        updates: None,
     };
     WriteRequest {
         name: None,
@@ -111,6 +112,7 @@ async fn rows_are_logged_as_the_bytes_that_were_sent() {
         partition: meta.partitions[0].id,
         rows: Some(EncodedRows::decode(sent.clone()).unwrap()),
         deletes: None,
+        updates: None,
     };
     let write = WriteRequest {
         name: None,

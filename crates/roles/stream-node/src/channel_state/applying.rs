@@ -16,7 +16,7 @@ use holdfast_wal::{
 };
 
 use super::{ChannelState, KeptReceipt};
-use crate::shard::{Change, PartChange, Shard, write_bytes};
+use crate::shard::{Change, PartChange, Shard, part_bytes};
 
 /// A write up to this size is prepared or applied in less time than another thread takes to wake up for it.
 pub(crate) const SMALL_WRITE_BYTES: u64 = 32 << 10;
@@ -310,11 +310,6 @@ impl ChannelState {
     }
 }
 
-/// Memory that the rows and deletes of a part will take.
-fn part_bytes(part: &WritePart<RecordBatch>) -> u64 {
-    write_bytes(part.rows.as_ref(), part.deletes.as_ref())
-}
-
 fn apply_parts(
     shard: &Shard,
     lsn: Lsn,
@@ -330,6 +325,7 @@ fn apply_parts(
             rows: part.rows.zip(keys),
             keep_rows: meta.partition_by_id(part.partition).is_some(),
             deletes: part.deletes,
+            updates: part.updates,
             memory,
         })
         .collect();

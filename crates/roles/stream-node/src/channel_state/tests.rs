@@ -63,6 +63,7 @@ async fn only_a_large_write_is_applied_on_the_cpu_pool() {
                 deletes: Some(PkList::from_iter(
                     (0..keys.cast_signed()).map(holdfast_types::Pk::Int),
                 )),
+                updates: None,
             }],
             receipt: None,
             dropped_namespace: None,

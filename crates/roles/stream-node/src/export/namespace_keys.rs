@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_scan::DeletesAt;
+use holdfast_scan::ChangesAt;
 use holdfast_types::{Failure, ManifestVersion, Namespace, Pk, PkList, Timestamp};
 
 use crate::{flush::Flusher, shard::Shard};
@@ -105,7 +105,7 @@ impl Flusher {
 }
 
 /// The deletes of one namespace. Without any, the columns of a segment need not be read.
-fn in_namespace(deletes: &DeletesAt, namespace: &Namespace) -> DeletesAt {
+fn in_namespace(deletes: &ChangesAt, namespace: &Namespace) -> ChangesAt {
     let mut kept = Vec::new();
     for (ts, keys) in deletes.keys.iter() {
         let keys: PkList = keys.iter().filter(|key| namespace.contains(key)).collect();
@@ -113,8 +113,9 @@ fn in_namespace(deletes: &DeletesAt, namespace: &Namespace) -> DeletesAt {
             kept.push((*ts, keys));
         }
     }
-    DeletesAt {
+    ChangesAt {
         keys: Arc::new(kept),
+        updates: Arc::default(),
         ..*deletes
     }
 }

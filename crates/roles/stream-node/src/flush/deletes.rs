@@ -1,13 +1,15 @@
-//! Writes the delete log of a flush: the keys that may exist in earlier segments.
+//! Writes the delete log of a flush: the keys that may exist in earlier segments, and the updates.
 //!
 //! Only segments whose range of keys contains a written key are looked at, and their Keys files
 //! stay open for the next flush. So the work follows what was written, not the size of the shard.
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use holdfast_runtime::MemoryKind;
+use holdfast_segment::Updates;
 use holdfast_storage::{
-    DeleteLogEntry, Manifest,
+    DeleteLogEntry, Manifest, UpdateSummary,
     delete_log::{self, DeleteLog, DeleteLogRange},
 };
 use holdfast_types::{Failure, Pk, ShardId, Timestamp};
@@ -21,7 +23,8 @@ use crate::{
 impl Flusher {
     /// Writes the deletes that may concern rows in segments of the manifest. These are the deletes
     /// of clients, and the keys of new rows, which replace older rows. Keys that are in no such
-    /// segment are left out, so loading only new keys writes no delete log at all.
+    /// segment are left out, so loading only new keys writes no delete log at all. Updates are all
+    /// written, because few of them are for rows in memory.
     pub(super) async fn store_deletes(
         &self,
         shard: ShardId,
@@ -36,7 +39,9 @@ impl Flusher {
         let most = cut.deletes.iter().map(|d| d.keys.len()).sum::<usize>()
             + cut.segments.iter().map(|s| s.rows.len()).sum::<usize>();
         let bytes = most * (size_of::<(Pk, Timestamp)>() + size_of::<(u64, u64)>());
-        let _memory = components.budget.charge(MemoryKind::Build, bytes as u64);
+        let updates = Vec::from_iter(cut.updates.iter().map(|it| Arc::clone(&it.updates)));
+        let bytes = bytes as u64 + updates.iter().map(|it| it.bytes()).sum::<u64>();
+        let _memory = components.budget.charge(MemoryKind::Build, bytes);
         let deletes = cut.deletes.clone();
         let segments = cut.segments.clone();
         let sorting = components.pool.run(move || written(&deletes, &segments));
@@ -57,6 +62,7 @@ impl Flusher {
             )
         });
         let log = listing.await?;
+        let updates = components.pool.run(move || encoded(&updates)).await??;
         let covered = DeleteLogRange {
             shard,
             first: cut.covered.next(),
@@ -64,10 +70,23 @@ impl Flusher {
             epoch: self.channel.epoch,
             attempt: self.channel.next_attempt(),
         };
-        delete_log::write(self.store(), covered, &log)
+        delete_log::write(self.store(), covered, log, updates)
             .await
             .map_err(Failure::from)
     }
+}
+
+/// Updates in log order, in the form that a delete log takes. `None` if there are none.
+fn encoded(updates: &[Arc<Updates>]) -> Result<Option<(Bytes, UpdateSummary)>, Failure> {
+    let timestamps = || updates.iter().flat_map(|it| it.timestamps());
+    let Some((first, last)) = timestamps().min().zip(timestamps().max()) else {
+        return Ok(None);
+    };
+    let count = updates.iter().map(|it| it.value_count()).sum();
+    Ok(Some((
+        Updates::encode(updates)?,
+        UpdateSummary { count, first, last },
+    )))
 }
 
 /// The keys that were deleted or written, with their timestamps, sorted by key.

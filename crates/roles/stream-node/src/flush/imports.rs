@@ -14,12 +14,15 @@ use holdfast_scan::Cancel;
 use holdfast_segment::SealedRows;
 use holdfast_storage::{SegmentEntry, Uncommitted, imported};
 use holdfast_types::{Code, Failure, FileRole, Lsn, PartitionId, PkList, ShardId, Timestamp};
-use holdfast_wal::record::{ImportPart, ImportRecord};
+use holdfast_wal::{
+    record::WriteCounts,
+    record::{ImportPart, ImportRecord},
+};
 
 use super::Flusher;
 use crate::{
     metrics,
-    shard::{Cut, MemorySegment, Shard, write_bytes},
+    shard::{Cut, MemorySegment, Shard, rows_in_memory_bytes},
 };
 
 /// The placeholder timestamp of imported rows, whose files are written before their record gets
@@ -50,12 +53,13 @@ impl Flusher {
         let mut count = 0;
         let mut bytes = 0;
         for part in request.parts {
-            let is_plain = part.shard == shard.id.index && part.deletes.is_none();
+            let is_plain =
+                part.shard == shard.id.index && part.deletes.is_none() && part.updates.is_none();
             let rows = part.rows.filter(|rows| is_plain && rows.num_rows() > 0);
             let rows =
                 rows.ok_or_else(|| Failure::invalid("segments take only rows of one shard"))?;
             count += rows.num_rows();
-            bytes += write_bytes(Some(&*rows), None);
+            bytes += rows_in_memory_bytes(&rows);
             let batches = partitions.entry(part.partition).or_default();
             batches.push(rows.into_batch());
         }
@@ -91,7 +95,11 @@ impl Flusher {
         let ack = attempt.log(appending).await?;
         drop(no_flush_meanwhile);
         let took = self.clock().monotonic().saturating_sub(started);
-        metrics::write_done(count, 0, took.as_secs_f64());
+        let counts = WriteCounts {
+            rows: count as u64,
+            ..WriteCounts::default()
+        };
+        metrics::write_done(counts, took.as_secs_f64());
         tracing::info!(shard = %shard.id, rows = count, bytes, ?took, "imported as segments");
 
         // Flush at once, so that a standby or a restart seldom has to fetch the rows.
@@ -176,8 +184,8 @@ impl Flusher {
     }
 
     /// Splits the segments of a flush. Returns the entries of those that an import has already
-    /// stored, and the segments still to be written, which include imported ones that have lost
-    /// rows since.
+    /// stored, and the segments still to be written, which include imported ones whose rows
+    /// have changed since.
     pub(super) async fn adopt_imported(
         &self,
         attempt: &Uncommitted,
@@ -187,7 +195,9 @@ impl Flusher {
         let mut entries = Vec::new();
         let mut unwritten = Vec::new();
         for segment in &cut.segments {
-            let is_stored = !segment.imported.is_empty() && segment.rows.deleted() == 0;
+            let is_stored = !segment.imported.is_empty()
+                && segment.rows.deleted() == 0
+                && !segment.rows.has_updates();
             let Some((ts, _)) = segment.rows.ts_range().filter(|_| is_stored) else {
                 unwritten.push(Arc::clone(segment));
                 continue;

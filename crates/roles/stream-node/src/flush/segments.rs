@@ -29,12 +29,15 @@ impl Flusher {
         dead_before: Timestamp,
     ) -> Timestamp {
         let components = &self.channel.node.components;
-        let has_dead_rows = cut.segments.iter().any(|s| s.rows.deleted() > 0);
+        let has_history = cut
+            .segments
+            .iter()
+            .any(|s| s.rows.deleted() > 0 || s.rows.has_updates());
         let retained_ms = components
             .dead_rows_retention
             .map_or(0, |age| self.clock().unix_ms_ago(age));
         let retained = Timestamp::from_unix_ms(retained_ms).max(dead_before);
-        if !has_dead_rows || retained == Timestamp::ZERO {
+        if !has_history || retained == Timestamp::ZERO {
             return Timestamp::ZERO;
         }
         match components.catalog.protected().await {
@@ -83,7 +86,7 @@ impl Flusher {
         let writer = SegmentWriter {
             store: self.store(),
             meta,
-            compression: holdfast_scan::compression(&catalog, meta),
+            compression: holdfast_scan::compression(meta),
             size,
             rows,
             deletes_lsn,

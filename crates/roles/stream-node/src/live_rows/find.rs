@@ -101,7 +101,7 @@ impl Flusher {
                     continue;
                 }
                 segment.rows.update_schema(&schema);
-                let facts = RowFacts::of(fields, &[segment.rows.fetch(&rows, &fields.ids())?])?;
+                let facts = RowFacts::of(fields, &[segment.rows.fetch(&rows, &fields.ids(), at)?])?;
                 for (row, position) in positions.into_iter().enumerate() {
                     if !facts.has_expired(row, cutoff) {
                         live.push(LiveRow {

@@ -468,7 +468,12 @@ impl Reader for StreamNodeService {
     }
 
     async fn fetch(&self, fetch: NodeFetch) -> Result<RecordBatch, Failure> {
-        let NodeFetch { view, rows, fields } = fetch;
+        let NodeFetch {
+            view,
+            rows,
+            fields,
+            at,
+        } = fetch;
         let meta = self.meta(view.collection, |_| true).await?;
         let wanted: HashSet<SegmentId> = rows.iter().map(|row| row.segment).collect();
         let mut segments: HashMap<SegmentId, Arc<MemorySegment>> = HashMap::new();
@@ -510,6 +515,7 @@ impl Reader for StreamNodeService {
             segments,
             rows,
             fields,
+            at,
             Arc::clone(&meta.schema),
         )
         .await

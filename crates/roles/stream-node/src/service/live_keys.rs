@@ -10,13 +10,13 @@ use holdfast_node_api::{
     stream_node::Shards,
     write::WriteRequest,
 };
+use holdfast_runtime::key_turns::{KeyHashes, KeyTurn};
 use holdfast_types::{Failure, PkList};
 
 use super::StreamNodeService;
 use crate::{
     live_rows::{LiveRow, SoughtKeys},
     supervisor::OwnedChannel,
-    writing_keys::{KeyHashes, KeyTurn},
 };
 
 /// Copying, hashing and sorting one key takes about as long as copying this many bytes.
@@ -55,7 +55,7 @@ impl StreamNodeService {
 
 impl OwnedChannel {
     /// Orders a write among those with the same keys, and refuses it if it must keep partition keys and
-    /// would change one.
+    /// would change one. Deletes and updates take no turn, because they give no row another partition key.
     pub(super) async fn check_keys(
         &self,
         meta: &CollectionMeta,
@@ -96,7 +96,7 @@ impl OwnedChannel {
             Ok::<_, Failure>((KeyHashes::of(keys, looks_up), of_shards))
         });
         let (hashes, of_shards) = listing.await??;
-        let turn = channel.writing_keys.turn(pool, meta.id, hashes).await?;
+        let turn = channel.key_turns.turn(pool, meta.id, hashes).await?;
         // A repeated request gets its first answer, although an upsert may have moved its rows since.
         let answered = request.request.and_then(|id| channel.state.answer(id));
         if !looks_up || answered.is_some() {

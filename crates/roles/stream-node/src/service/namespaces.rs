@@ -99,6 +99,7 @@ impl NamespaceDrop {
                 partition: PartitionId(0),
                 rows: None,
                 deletes: Some(keys),
+                updates: None,
             }));
         }
         let is_last = !found.is_cut;

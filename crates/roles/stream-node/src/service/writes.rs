@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_history::knows_rows;
+use holdfast_history::{field_ids, knows_fields, knows_rows};
 use holdfast_meta::{CatalogSnapshot, CollectionMeta};
 use holdfast_node_api::write::ResolvedName;
 use holdfast_node_api::{
@@ -195,8 +195,9 @@ impl StreamNodeService {
 /// Whether a definition has the partitions and the fields of a write. A proxy may have a newer one
 /// than this node, and values of an unknown field would be dropped.
 pub(super) fn can_hold(meta: &CollectionMeta, request: &WriteRequest) -> bool {
-    request
-        .parts
-        .iter()
-        .all(|part| (part.rows.as_ref()).is_none_or(|rows| knows_rows(meta, part.partition, rows)))
+    request.parts.iter().all(|part| {
+        let (rows, updates) = (part.rows.as_deref(), part.updates.as_deref());
+        rows.is_none_or(|rows| knows_rows(meta, part.partition, rows))
+            && updates.is_none_or(|updates| knows_fields(meta, field_ids(updates)))
+    })
 }

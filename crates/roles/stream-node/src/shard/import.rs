@@ -10,7 +10,7 @@ use holdfast_storage::imported;
 use holdfast_types::{Failure, Lsn, SegmentId, Timestamp};
 use holdfast_wal::record::ImportPart;
 
-use super::{DeletedKeys, Frozen, MemorySegment, Shard, write_bytes};
+use super::{DeletedKeys, Frozen, MemorySegment, Shard, rows_in_memory_bytes};
 
 impl Shard {
     /// Like [`Self::apply`], for the parts of an import in this shard, with their rows. Each becomes
@@ -42,7 +42,7 @@ impl Shard {
                 segments,
                 rows,
             } = part;
-            let bytes: u64 = rows.iter().map(|rows| write_bytes(Some(rows), None)).sum();
+            let bytes: u64 = rows.iter().map(rows_in_memory_bytes).sum();
             let mut held = memory.split(bytes);
             state.delete(&keys, ts);
             if meta.partition_by_id(partition).is_none() || state.dropped.contains(&partition) {

@@ -4,7 +4,7 @@
 use holdfast_storage::Manifest;
 use holdfast_types::{Code, Failure, Lsn, Timestamp};
 
-use super::{Shard, State};
+use super::{Shard, State, UpdateQueue};
 use crate::channel_state::ChangedShards;
 
 impl State {
@@ -15,6 +15,7 @@ impl State {
         let truncated = truncations.map(|(ts, _)| ts).max();
         self.forgotten_truncation = self.forgotten_truncation.max(truncated);
         self.deletes.clear();
+        self.updates = UpdateQueue::default();
         self.oldest = self.oldest.max(self.newest);
     }
 
@@ -118,6 +119,7 @@ impl Shard {
         state.growing = std::mem::take(&mut replayed.growing);
         state.frozen = std::mem::take(&mut replayed.frozen);
         state.deletes = std::mem::take(&mut replayed.deletes);
+        state.updates = std::mem::take(&mut replayed.updates);
         state.ended = replayed.ended;
         state.truncated = replayed.truncated;
         state.last_ts = state.last_ts.max(replayed.last_ts);

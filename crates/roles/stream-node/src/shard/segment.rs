@@ -13,24 +13,33 @@ use holdfast_runtime::Reservation;
 use holdfast_scan::{Cancel, Readable};
 use holdfast_segment::{
     Bounds, FoundRow, GrowingSegment, Hit, MatchingRows, Method, QuerySpec, SearchSpec, SearchWork,
-    SummaryQuery, TermSpec, TermStatistics,
+    SummaryQuery, TermSpec, TermStatistics, Updates,
 };
 use holdfast_storage::SegmentEntry;
 use holdfast_types::{
     CollectionSchema, Failure, FieldId, Lsn, Namespace, PartitionId, PkList, RowIdx, SegmentId,
     Timestamp,
 };
-use holdfast_wal::record::rows_bytes;
+use holdfast_wal::record::{WritePart, rows_bytes};
 use parking_lot::Mutex;
+
+use super::updates::update_bytes;
 
 /// Memory per row in addition to its columns: the entry in the key map, and timestamps.
 const ROW_OVERHEAD_BYTES: u64 = 96;
 
-/// Memory that the rows and deletes of one part of a write will take.
-pub(crate) fn write_bytes(rows: Option<&RecordBatch>, deletes: Option<&PkList>) -> u64 {
-    let batch_bytes =
-        |batch: &RecordBatch| rows_bytes(batch) + batch.num_rows() as u64 * ROW_OVERHEAD_BYTES;
-    rows.map_or(0, batch_bytes) + deletes.map_or(0, DeletedKeys::bytes)
+/// Memory that rows will take in a segment.
+pub(crate) fn rows_in_memory_bytes(rows: &RecordBatch) -> u64 {
+    rows_bytes(rows) + rows.num_rows() as u64 * ROW_OVERHEAD_BYTES
+}
+
+/// Memory that one part of a write will take.
+pub(crate) fn part_bytes<Rows: Borrow<RecordBatch>>(part: &WritePart<Rows>) -> u64 {
+    let rows = part.rows.as_ref().map(Rows::borrow);
+    let updates = part.updates.as_ref().map(Rows::borrow);
+    rows.map_or(0, rows_in_memory_bytes)
+        + part.deletes.as_ref().map_or(0, DeletedKeys::bytes)
+        + updates.map_or(0, update_bytes)
 }
 
 /// A segment in memory, with the memory reserved for it.
@@ -96,6 +105,13 @@ impl MemorySegment {
         let mut memory = self.memory.lock();
         memory.merge(more);
         memory.resize(self.bytes());
+    }
+
+    /// Applies the updates of the keys that have a row here.
+    pub(super) fn update(&self, updates: &Updates) {
+        if self.rows.update(updates) {
+            self.memory.lock().resize(self.bytes());
+        }
     }
 
     /// Memory that the segment takes.
@@ -165,8 +181,13 @@ impl Readable for MemorySegment {
         Readable::term_statistics(&self.rows, spec, cancel)
     }
 
-    fn fetch(&self, rows: &[RowIdx], fields: &[FieldId]) -> Result<RecordBatch, Failure> {
-        Readable::fetch(&self.rows, rows, fields)
+    fn fetch(
+        &self,
+        rows: &[RowIdx],
+        fields: &[FieldId],
+        at: Timestamp,
+    ) -> Result<RecordBatch, Failure> {
+        Readable::fetch(&self.rows, rows, fields, at)
     }
 
     fn text_bytes(&self, row: RowIdx, field: FieldId) -> Option<u64> {

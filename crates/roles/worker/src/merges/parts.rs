@@ -1,7 +1,7 @@
 //! Builds the new segments of a merge, and their indexes, in temporary files.
 //!
 //! A new segment gets every index that a source has. If that is not possible the merge fails, and the
-//! sources stay. Only a merge that drops rows or fills a field goes on, because nothing else does that.
+//! sources stay. Only a merge that drops rows, folds updates or fills a field goes on, because nothing else does that.
 
 use std::sync::Arc;
 
@@ -9,10 +9,15 @@ use bytes::Bytes;
 use holdfast_meta::CollectionMeta;
 use holdfast_runtime::{MemoryKind, Reservation};
 use holdfast_scan::CancelOnDrop;
-use holdfast_segment::{IndexBuild, Merge, MergeSource, SealedSegment, SegmentError, SegmentFiles};
+use holdfast_segment::{
+    Files, IndexBuild, Merge, MergeSource, SealedSegment, SegmentError, SegmentFiles,
+};
 use holdfast_storage::SegmentEntry;
-use holdfast_types::{Code, CollectionId, Failure, FieldId, FileRole, IndexId, SegmentId};
+use holdfast_types::{
+    Code, CollectionId, CollectionSchema, Failure, FieldId, FileRole, IndexId, SegmentId, Timestamp,
+};
 
+use super::kept::Kept;
 use crate::{memory, progress, service::WorkerService};
 
 /// A merge of more bytes than this does not begin unless the local disk has room for it.
@@ -31,6 +36,8 @@ pub(super) struct Part {
     pub(super) id: SegmentId,
     pub(super) files: SegmentFiles,
     pub(super) indexes: Vec<(IndexId, Bytes)>,
+    pub(super) kept: Kept,
+    pub(super) first_delete: Option<Timestamp>,
 }
 
 /// An index that the new segments get.
@@ -50,6 +57,16 @@ impl Merging {
     }
 }
 
+/// The schema with which a segment that lacks its Vector files is opened.
+fn without_vectors(schema: &CollectionSchema) -> Arc<CollectionSchema> {
+    let mut scalars = schema.clone();
+    scalars
+        .fields
+        .retain(|field| !field.data_type.has_vectors());
+    scalars.functions.clear();
+    Arc::new(scalars)
+}
+
 impl WorkerService {
     /// Builds the new segments. `entries` are the manifest entries of the sources.
     pub(super) async fn build_parts(
@@ -63,13 +80,20 @@ impl WorkerService {
             return merging.check_intact().map(|()| Vec::new());
         }
         let lacks_output = |entry| memory::of_missing_outputs(&meta.schema, entry) > 0;
-        let kept: u64 = rows.iter().sum();
+        let kept_rows: u64 = rows.iter().sum();
         let all: u64 = entries.iter().map(|e| e.rows).sum();
-        let must_finish = kept < all || entries.iter().any(lacks_output);
+        let kept = Kept::of(meta, entries, &merging.rows);
+        let must_finish = kept_rows < all || kept.is_some() || entries.iter().any(lacks_output);
+        let (files, schema) = match kept {
+            Some(_) => (Files::WithoutVectors, without_vectors(&meta.schema)),
+            None => (Files::All, Arc::clone(&meta.schema)),
+        };
+        let kept = kept.unwrap_or_default();
         let objects = entries.iter().flat_map(SegmentEntry::objects);
-        let bytes: u64 = objects.map(|object| object.size).sum();
-        self.check_disk(bytes / all * kept).await?;
+        let bytes = objects.map(|object| object.size).sum::<u64>() - kept.bytes();
+        self.check_disk(bytes / all * kept_rows).await?;
         let mut wanted = self.wanted_indexes(meta, entries, &rows)?;
+        wanted.retain(|wanted| kept.indexes.iter().all(|it| it.index != wanted.index));
         let budget = &self.parts.budget;
         let room = budget
             .limit(MemoryKind::Build)
@@ -86,8 +110,13 @@ impl WorkerService {
         for (number, id) in (0..rows.len()).zip(first..) {
             let mut part = Part {
                 id: SegmentId(id),
-                files: self.write_part(meta, &merging, number).await?,
+                files: self.write_part(meta, &merging, number, files).await?,
                 indexes: Vec::new(),
+                kept: kept.clone(),
+                first_delete: merging
+                    .rows
+                    .first_delete(number)
+                    .filter(|_| files == Files::WithoutVectors),
             };
             let stats = part.files.stats.as_ref();
             // The reads of a namespace use no index of a segment that it shares.
@@ -100,7 +129,7 @@ impl WorkerService {
                 && !is_shared
                 && !wanted.is_empty()
             {
-                let schema = Arc::clone(&meta.schema);
+                let schema = Arc::clone(&schema);
                 let files = part.files.files.clone();
                 let id = part.id;
                 let partition = entries[0].partition;
@@ -188,15 +217,17 @@ impl WorkerService {
         meta: &CollectionMeta,
         merging: &Arc<Merging>,
         number: usize,
+        wanted: Files,
     ) -> Result<SegmentFiles, Failure> {
         let merging = Arc::clone(merging);
         let store = Arc::clone(&self.parts.store);
-        let compression = holdfast_scan::compression(&self.parts.catalog.snapshot(), meta);
+        let compression = holdfast_scan::compression(meta);
         let cancel = CancelOnDrop::new();
         let flag = cancel.flag();
         let writing = self.parts.pool.run(move || {
             let files = merging.rows.write(
                 number,
+                wanted,
                 &|fill| store.scratch(merging.collection, fill),
                 compression,
                 &flag,

@@ -46,7 +46,7 @@ impl<'a> Division<'a> {
                 FileRole::Keys if is_sliced => {}
                 FileRole::Namespaces if !is_sliced => {}
                 FileRole::Centroids => {}
-                FileRole::Keys | FileRole::Namespaces | FileRole::Deletes => {
+                FileRole::Keys | FileRole::Namespaces | FileRole::Deletes | FileRole::Updates => {
                     division.whole_files.push(file);
                 }
                 FileRole::Columns => division.columns = Some(&file.object),
@@ -163,6 +163,7 @@ pub async fn open_by_ranges(
         pk_max: bounds.pk_max.clone(),
         deleted_rows: entry.deleted_rows,
         times: Vec::new(),
+        updates: None,
     };
     let id = entry.id;
     let partition = entry.partition;

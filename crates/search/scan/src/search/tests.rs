@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use arrow_array::RecordBatch;
 use holdfast_index::{QueryVector, TermStatistics};
 use holdfast_segment::{FoundRow, MatchingRows, Method, QuerySpec, SummaryQuery, TermSpec};
-use holdfast_types::{FieldId, Pk, RowIdx, SegmentId};
+use holdfast_types::{FieldId, Pk, RowIdx, SegmentId, Timestamp};
 
 use super::*;
 use crate::best_hits::tests::{hit, spec};
@@ -74,7 +74,7 @@ impl Readable for Line {
         unreachable!("the search is not by text")
     }
 
-    fn fetch(&self, _: &[RowIdx], _: &[FieldId]) -> Result<RecordBatch, Failure> {
+    fn fetch(&self, _: &[RowIdx], _: &[FieldId], _: Timestamp) -> Result<RecordBatch, Failure> {
         unreachable!("the search has no output fields")
     }
 

@@ -294,9 +294,21 @@ impl Keys {
         probes: &[bloom::KeyProbe],
     ) -> Vec<(usize, Range<usize>)> {
         let filter = self.bloom();
-        let possible: Vec<usize> = (0..probes.len())
-            .filter(|at| probes[*at].may_be_in(filter))
-            .collect();
+        self.find_among(keys, |at| probes[at].may_be_in(filter))
+    }
+
+    /// Like [`Self::find`], with the stable hashes of `keys`.
+    pub(crate) fn find_hashed(&self, keys: &[Pk], hashes: &[u64]) -> Vec<(usize, Range<usize>)> {
+        let filter = self.bloom();
+        self.find_among(keys, |at| bloom::may_contain(filter, hashes[at]))
+    }
+
+    fn find_among(
+        &self,
+        keys: &[Pk],
+        is_possible: impl Fn(usize) -> bool,
+    ) -> Vec<(usize, Range<usize>)> {
+        let possible: Vec<usize> = (0..keys.len()).filter(|at| is_possible(*at)).collect();
         partition_points(self.len(), possible, |row, at| {
             self.compare(row, &keys[*at]).is_lt()
         })

@@ -96,6 +96,15 @@ impl Namespaces {
         0..0
     }
 
+    /// The name of the namespace that has a row of the segment.
+    pub(crate) fn name_of_row(&self, row: usize) -> Option<&str> {
+        let (entries, _) = self.ends.as_chunks::<8>();
+        let is_before =
+            |[a, b, c, d, ..]: &[u8; 8]| u32::from_le_bytes([*a, *b, *c, *d]) as usize <= row;
+        let at = Some(entries.partition_point(is_before)).filter(|at| *at < entries.len())?;
+        str::from_utf8(self.entry(at).1).ok()
+    }
+
     /// The rows and the name of the namespace at this position.
     fn entry(&self, at: usize) -> (Range<usize>, &[u8]) {
         let [first_row, name_start] = self.ends_before(at);

@@ -1,17 +1,17 @@
 //! Evaluates `text_match`, `text_match_fuzzy` and `phrase_match`: by the text index of a segment if
 //! there is one, else by splitting the texts of the rows into terms.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, sync::Arc};
 
 use arrow_array::{Array, StringArray};
 use holdfast_expr::{FieldAccess, MatchMode, Predicate};
 use holdfast_index::Cancel;
-use holdfast_text::{Analyzer, FieldAnalyzer, matching::TextQuery};
+use holdfast_text::{Analyzer, FieldAnalyzer, inverted::TextIndex, matching::TextQuery};
 use holdfast_types::{CollectionSchema, FieldId};
 use roaring::RoaringBitmap;
 
 use super::{Evaluation, Truth};
-use crate::{SegmentError, cancellable, fields::downcast};
+use crate::{SegmentError, built_on_use::BuiltOnUse, cancellable, fields::downcast};
 
 /// Maximum number of a filter's text matches that are answered by an index in advance. Each holds a
 /// bit per row of the segment. Further matches are evaluated row by row.
@@ -31,11 +31,12 @@ type Key<'p> = (FieldId, &'p str, MatchMode);
 pub(crate) struct TextMatches<'p>(HashMap<Key<'p>, Matcher>);
 
 /// Decides whether the text of a row matches.
+#[derive(Clone)]
 enum Matcher {
     /// The matching rows, as the text index of the segment has them.
     Indexed(RoaringBitmap),
     /// Analyzes each row's text. Holds the analyzed query if it is cached.
-    Analyzed(Analyzer, Option<Box<TextQuery>>),
+    Analyzed(Analyzer, Option<Arc<TextQuery>>),
 }
 
 impl<'p> TextMatches<'p> {
@@ -69,13 +70,42 @@ impl<'p> TextMatches<'p> {
                     let analyzer = analyzer(schema, access.field, cancel)?;
                     let query = text_query(&analyzer, text, *mode)?;
                     bytes += CONDITION_BYTES + text.len();
-                    Matcher::Analyzed(analyzer, (bytes <= KEPT_BYTES_MAX).then(|| Box::new(query)))
+                    Matcher::Analyzed(analyzer, (bytes <= KEPT_BYTES_MAX).then(|| Arc::new(query)))
                 }
             };
             cancel.check()?;
             matches.insert(key, matcher);
         }
         Ok(Self(matches))
+    }
+
+    /// The same matches for one batch of rows. `index_of` returns the text index of a field if it is
+    /// built, and is asked once for each field.
+    pub(crate) fn with_indexes(
+        &self,
+        mut index_of: impl FnMut(FieldId, &Analyzer) -> Option<Arc<BuiltOnUse<TextIndex>>>,
+    ) -> Self {
+        let mut indexes = HashMap::new();
+        let matches = self.0.iter().map(|(key, matcher)| {
+            let Matcher::Analyzed(analyzer, Some(query)) = matcher else {
+                return (*key, matcher.clone());
+            };
+            let field = key.0;
+            let index = indexes
+                .entry(field)
+                .or_insert_with(|| index_of(field, analyzer));
+            match index.as_ref().and_then(|index| index.get()) {
+                Some(index) => (*key, Matcher::Indexed(index.rows(query))),
+                None => (*key, matcher.clone()),
+            }
+        });
+        Self(matches.collect())
+    }
+
+    /// Whether a condition is a text match that an index has answered.
+    pub(crate) fn is_indexed(&self, condition: &Predicate) -> bool {
+        matches!(condition, Predicate::TextMatch { access, text, mode }
+            if matches!(self.0.get(&(access.field, text.as_str(), *mode)), Some(Matcher::Indexed(_))))
     }
 
     /// The fields of a filter, without those that only occur in matches that an index has answered.

@@ -18,15 +18,13 @@ use holdfast_types::{
 };
 
 use crate::{
-    FilterMethod, SearchSpec, SegmentError,
+    SearchSpec, SegmentError,
     explain::FilterTrace,
     fields,
-    filter::{
-        self, TextMatches,
-        dictionary::{Dictionaries, GroupingRound},
-    },
+    filter::{self, TextMatches, dictionary::GroupingRound, in_memory::Lookups},
     table::{self, RowChunk},
     terms::TermCache,
+    updates::UpdatedRows,
     vectors::{self, LazyCodes, VectorColumn},
 };
 
@@ -57,7 +55,7 @@ pub(crate) struct Chunk {
     bytes: usize,
     /// The part of `bytes` that is in `scalars`.
     pub(super) scalar_bytes: usize,
-    pub(super) dictionaries: Dictionaries,
+    pub(super) lookups: Lookups,
     /// Cached term statistics for text searches.
     pub(super) terms: TermCache,
 }
@@ -126,7 +124,7 @@ impl Chunk {
             scalars,
             codes: vectors.iter().map(|_| LazyCodes::default()).collect(),
             vectors,
-            dictionaries: Dictionaries::new(deleted.len()),
+            lookups: Lookups::new(deleted.len()),
             deleted,
             bytes,
             scalar_bytes: columns,
@@ -211,7 +209,7 @@ impl Chunk {
         &self.scalars
     }
 
-    /// Returns the subset of `rows` for which the filter is true.
+    /// Returns the subset of `rows` for which the filter is true without their updates.
     pub(super) fn passing(
         &self,
         schema: &CollectionSchema,
@@ -221,46 +219,29 @@ impl Chunk {
         trace: FilterTrace<'_>,
         cancel: &Cancel,
     ) -> Result<BitSet, SegmentError> {
-        self.dictionaries
-            .build_due(filter, schema, &self.scalars, cancel);
-        let scan = |filter: &Predicate, rows: BitSet| {
-            trace.add(FilterMethod::Scan, filter, schema);
-            self.dictionaries.record_scan(filter, schema, rows.count());
-            let batch = self.to_filter(schema, filter)?;
-            let slice = filter::Slice {
-                batch: &batch,
-                schema,
-                first_row: self.base,
-                texts,
-            };
-            let words = filter::passing(filter, slice, rows.words(), cancel)?;
-            Ok(BitSet::from_words(words, self.len()))
-        };
-        let conditions = filter.conjuncts();
-        let (rows, rest) = self
-            .dictionaries
-            .apply(conditions, schema, rows, scan, trace, cancel)?;
-        match rest[..] {
-            [] => Ok(rows),
-            [only] => scan(only, rows),
-            _ if rest.len() == conditions.len() => scan(filter, rows),
-            _ => scan(&Predicate::And(rest.into_iter().cloned().collect()), rows),
-        }
+        let batch = self.to_filter(schema, filter)?;
+        self.lookups
+            .passing((&batch, schema, rows), filter, texts, trace, cancel)
     }
 
-    /// Returns `rows` without the full groups of a round.
+    /// Returns `rows` without the full groups of a round, by the values that the rows have at `at`.
     pub(super) fn outside_groups(
         &self,
         schema: &CollectionSchema,
         round: &GroupingRound<'_>,
         mut rows: BitSet,
+        (updates, at): (&UpdatedRows, Timestamp),
         cancel: &Cancel,
     ) -> Result<BitSet, SegmentError> {
+        let updates = updates.slice(self.base as u32);
         let gather = |field, rows: &[u32]| {
-            let column = fields::column(&self.scalars, schema, field)?;
-            Ok(take(&column, &UInt32Array::from(rows.to_vec()), None)?)
+            updates.gather(field, rows, at, |rows| {
+                let column = fields::column(&self.scalars, schema, field)?;
+                Ok(take(&column, &UInt32Array::from(rows.to_vec()), None)?)
+            })
         };
-        let source = (&self.dictionaries, &self.scalars as _);
+        let source = (&self.lookups.dictionaries, &self.scalars as _);
+        let source = round.is_stored(&updates).then_some(source);
         round.remove_full_groups(source, &gather, schema, &mut rows, cancel)?;
         Ok(rows)
     }

@@ -50,6 +50,9 @@ impl GrowingSegment {
         filter: Option<&Predicate>,
         weigh: impl Fn(&[(&Chunk, usize)]) -> usize,
     ) -> Option<FilterEstimate> {
+        if filter.is_some_and(|filter| !self.updates.fields_read_by(filter).is_empty()) {
+            return None;
+        }
         // Do not wait for the lock, which a large write holds for a long time.
         let state = self.state.try_read()?;
         if let Some(only) = &self.only {
@@ -66,7 +69,7 @@ impl GrowingSegment {
                     FilterEstimate::of_lookups(
                         filter,
                         &schema,
-                        &chunk.dictionaries,
+                        &chunk.lookups.dictionaries,
                         |_| None,
                         scan_cost,
                     )?

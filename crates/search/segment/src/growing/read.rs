@@ -14,6 +14,7 @@ use crate::{
     explain::FilterTrace,
     filter::TextMatches,
     rows, table,
+    updates::UpdatedFilter,
     vectors::{self, VectorColumn},
 };
 
@@ -54,15 +55,11 @@ impl GrowingSegment {
         cancel: &Cancel,
     ) -> Result<TermStatistics, SegmentError> {
         let mut sum = TermStatistics::of_no_rows(spec.terms.len());
-        for chunk in self.snapshot() {
+        let chunks = self.snapshot();
+        let visible = self.visible(&chunks, None, spec.at, spec.ttl_before)?;
+        for (chunk, bits) in chunks.iter().zip(visible) {
             // If the field was added after these rows, none of them has a text.
             if let Some(column) = chunk.vectors(spec.field) {
-                let bits = chunk.visible(
-                    &self.read_schema.get(),
-                    spec.at,
-                    spec.ttl_before,
-                    self.only.as_deref(),
-                )?;
                 let visible = (bits.count() < chunk.len()).then(|| Arc::new(bits));
                 let rows = visible.clone();
                 let count = |terms: &[u32]| column.term_statistics(terms, rows.as_deref(), cancel);
@@ -80,7 +77,7 @@ impl GrowingSegment {
         let found = self.find(spec, cancel)?;
         let rows: Vec<RowIdx> = found.iter().map(|found| found.row).collect();
         Ok(Rows {
-            batch: self.fetch(&rows, &spec.columns(&self.read_schema.get()))?,
+            batch: self.fetch(&rows, &spec.columns(&self.read_schema.get()), spec.at)?,
             is_cut: false,
         })
     }
@@ -170,7 +167,8 @@ impl GrowingSegment {
         let mut rest = BitSet::new(chunks.last().map_or(0, |last| last.base() + last.len()));
         for (chunk, mut rows) in allowed {
             let base = chunk.base();
-            let taken = chunk.dictionaries.take_for_summary(
+            let updated = query.take_updated(&self.updates.slice(base as u32), &mut rows);
+            let taken = chunk.lookups.dictionaries.take_for_summary(
                 query,
                 &schema,
                 chunk.scalars(),
@@ -178,7 +176,13 @@ impl GrowingSegment {
                 cancel,
             );
             parts.extend(taken.map(|part| MatchingPart { base, ..part }));
-            rows.ones().for_each(|row| rest.set(base + row));
+            for row in [Some(rows), updated]
+                .iter()
+                .flatten()
+                .flat_map(BitSet::ones)
+            {
+                rest.set(base + row);
+            }
         }
         parts.push(MatchingPart::without_dictionaries(rest));
         Ok(MatchingRows {
@@ -191,26 +195,32 @@ impl GrowingSegment {
         })
     }
 
-    /// The fields of these rows, in the given order. Rows may occur several times, and may be
+    /// The fields of these rows at `at`, in the given order. Rows may occur several times, and may be
     /// deleted.
     ///
     /// # Errors
     /// [`SegmentError::NoSuchRow`], [`SegmentError::UnknownField`].
-    pub fn fetch(&self, rows: &[RowIdx], fields: &[FieldId]) -> Result<RecordBatch, SegmentError> {
+    pub fn fetch(
+        &self,
+        rows: &[RowIdx],
+        fields: &[FieldId],
+        at: Timestamp,
+    ) -> Result<RecordBatch, SegmentError> {
         let chunks = self.snapshot();
         let rows: Vec<u32> = rows.iter().map(|row| row.0).collect();
         table::addresses(&chunks, &rows)?;
         let columns = fields
             .iter()
-            .map(|field| Ok((*field, self.gather(&chunks, *field, &rows)?)))
+            .map(|field| Ok((*field, self.gather(&chunks, *field, &rows, at)?)))
             .collect::<Result<Vec<_>, SegmentError>>()?;
         table::batch_of(&self.read_schema.get(), columns, rows.len())
     }
 
-    /// The length in bytes of a row's text, if the row was written with that field.
+    /// About the length in bytes of a row's text, if the row was written with that field.
     #[must_use]
     pub fn text_bytes(&self, row: RowIdx, field: FieldId) -> Option<u64> {
-        table::text_bytes(&self.state.read().chunks, field, None, row.0)
+        let stored = table::text_bytes(&self.state.read().chunks, field, None, row.0)?;
+        Some(self.updates.text_bytes(field, row.0, stored))
     }
 
     /// The keys and timestamps of all rows, one pair of lists per chunk.
@@ -286,25 +296,73 @@ impl GrowingSegment {
             trace,
         } = selection;
         let schema = self.read_schema.get();
-        let texts = match filter {
-            Some(filter) => TextMatches::prepare(filter, &schema, cancel, |_| None)?,
-            None => TextMatches::default(),
+        let stored_passing = |filter: &Predicate, rows: Vec<BitSet>| {
+            let texts = TextMatches::prepare(filter, &schema, cancel, |_| None)?;
+            let passing = chunks.iter().zip(rows).map(|(chunk, rows)| {
+                cancel.check()?;
+                match rows.count() {
+                    0 => Ok(rows),
+                    _ => chunk.passing(&schema, filter, &texts, rows, trace, cancel),
+                }
+            });
+            passing.collect::<Result<Vec<_>, SegmentError>>()
         };
-        let mut allowed = Vec::with_capacity(chunks.len());
-        for chunk in chunks {
-            cancel.check()?;
-            let mut bits = chunk.visible(&schema, at, ttl_before, only.or(self.only.as_deref()))?;
-            if bits.count() == 0 {
-                continue;
+
+        cancel.check()?;
+        let mut rows = self.visible(chunks, only, at, ttl_before)?;
+        match filter {
+            None => {}
+            Some(filter) if self.updates.fields_read_by(filter).is_empty() => {
+                rows = stored_passing(filter, rows)?;
             }
-            if let Some(filter) = filter {
-                bits = chunk.passing(&schema, filter, &texts, bits, trace, cancel)?;
-            }
-            if bits.count() > 0 {
-                allowed.push((chunk.clone(), bits));
+            Some(filter) => {
+                let read = UpdatedFilter {
+                    updates: &self.updates,
+                    at,
+                    schema: &schema,
+                    stored_values: &|field, rows| self.gather_stored(chunks, field, rows),
+                    stored_passing: &|condition, rows| {
+                        Ok(joined(&stored_passing(condition, by_chunk(chunks, &rows))?))
+                    },
+                    trace,
+                    cancel,
+                };
+                rows = by_chunk(chunks, &read.passing(filter, joined(&rows))?);
             }
         }
-        Ok(allowed)
+        let allowed = chunks.iter().zip(rows).filter(|(_, rows)| rows.count() > 0);
+        Ok(allowed
+            .map(|(chunk, rows)| (Arc::clone(chunk), rows))
+            .collect())
+    }
+
+    /// The rows of each chunk that are visible at `at` and have not expired. `only` restricts them to
+    /// these rows of the segment, which ascend.
+    fn visible(
+        &self,
+        chunks: &[Arc<Chunk>],
+        only: Option<&[u32]>,
+        at: Timestamp,
+        ttl_before: Option<TtlCutoff>,
+    ) -> Result<Vec<BitSet>, SegmentError> {
+        let schema = self.read_schema.get();
+        let only = only.or(self.only.as_deref());
+        let by_stored_values = |ttl_before| -> Result<Vec<_>, _> {
+            let each = chunks
+                .iter()
+                .map(|it| it.visible(&schema, at, ttl_before, only));
+            each.collect()
+        };
+        let visible = by_stored_values(ttl_before)?;
+        let Some(cutoff) = ttl_before.filter(|it| self.updates.concern_expiry(*it)) else {
+            return Ok(visible);
+        };
+        let mut visible = joined(&visible);
+        let undeleted = joined(&by_stored_values(None)?);
+        let stored = |field, rows: &[u32]| self.gather_stored(chunks, field, rows);
+        self.updates
+            .correct_expiry((cutoff, at), &undeleted, &mut visible, &stored)?;
+        Ok(by_chunk(chunks, &visible))
     }
 
     pub(super) fn hits(
@@ -321,7 +379,21 @@ impl GrowingSegment {
         Ok(rows::hits((self.id, holder), found, versions))
     }
 
-    fn gather(
+    /// The values that some rows have in a field at `at`.
+    pub(super) fn gather(
+        &self,
+        chunks: &[Arc<Chunk>],
+        field: FieldId,
+        rows: &[u32],
+        at: Timestamp,
+    ) -> Result<ArrayRef, SegmentError> {
+        self.updates.gather(field, rows, at, |rows| {
+            self.gather_stored(chunks, field, rows)
+        })
+    }
+
+    /// The values of some rows as they were appended.
+    fn gather_stored(
         &self,
         chunks: &[Arc<Chunk>],
         field: FieldId,
@@ -349,4 +421,28 @@ impl GrowingSegment {
             }
         }
     }
+}
+
+/// The rows of all chunks as one set.
+fn joined(chunks: &[BitSet]) -> BitSet {
+    let mut all = BitSet::new(chunks.iter().map(BitSet::len).sum());
+    let mut base = 0;
+    for rows in chunks {
+        rows.ones().for_each(|row| all.set(base + row));
+        base += rows.len();
+    }
+    all
+}
+
+/// The opposite of [`joined`].
+fn by_chunk(chunks: &[Arc<Chunk>], all: &BitSet) -> Vec<BitSet> {
+    let mut left = all.ones().peekable();
+    let of_chunk = |chunk: &Arc<Chunk>| {
+        let mut rows = BitSet::new(chunk.len());
+        while let Some(row) = left.next_if(|row| *row < chunk.base() + chunk.len()) {
+            rows.set(row - chunk.base());
+        }
+        rows
+    };
+    chunks.iter().map(of_chunk).collect()
 }

@@ -10,7 +10,9 @@ use crate::{
     Compression, SegmentError, SegmentFiles,
     compression::CompressedColumns,
     functions,
+    updates::{Folding, UpdatedRows},
     vectors::VectorColumn,
+    write::Files,
     write::{self, Source, SourceRow},
 };
 
@@ -24,7 +26,8 @@ const DEAD_SHARE_DIVISOR: usize = 5;
 pub enum SealedRows {
     /// For a flush: every row that a read can still see, with the timestamp of its delete.
     Readable {
-        /// No read is older than this, so rows that were deleted by then are left out.
+        /// No read is older than this, so rows that were deleted by then are left out, and
+        /// updates up to then are folded into the columns.
         oldest_read: Timestamp,
         /// The timestamp at which the flush ends; not before `oldest_read`. Later deletes stay in
         /// the log. Otherwise the files would have an upsert's delete without its new row.
@@ -111,8 +114,8 @@ impl SealPlan {
         let bytes: usize = chunks().map(|chunk| chunk.bytes()).sum();
         plan.row_bytes = bytes.div_ceil(len.max(1)).max(1) as u64;
         let mut order = Vec::with_capacity(len);
-        for chunks in &snapshots {
-            plan.add_source(chunks, rows, &mut order, cancel)?;
+        for (segment, chunks) in segments.iter().zip(&snapshots) {
+            plan.add_source(chunks, &segment.updates, rows, &mut order, cancel)?;
         }
         order.sort_unstable();
         let source_row = |(_, _, source, row): Kept| SourceRow {
@@ -133,6 +136,7 @@ impl SealPlan {
     fn add_source(
         &mut self,
         chunks: &[Arc<Chunk>],
+        updates: &UpdatedRows,
         rows: SealedRows,
         kept: &mut Vec<Kept>,
         cancel: &Cancel,
@@ -168,7 +172,19 @@ impl SealPlan {
             .iter()
             .map(|chunk| (chunk.base(), chunk.scalars().clone()))
             .collect();
+        let (folded_until, kept_until) = match rows {
+            SealedRows::Readable { oldest_read, up_to } => (oldest_read, up_to),
+            SealedRows::VisibleAt(at) => (at, at),
+        };
+        let folding = Folding {
+            updates: updates.clone(),
+            folded_until,
+            kept_until,
+            has_newer_fields: true,
+        };
+        self.complete_from = self.complete_from.max(folding.last_folded());
         let mut source = Source {
+            folding,
             batches,
             compressed: CompressedColumns::default(),
             vectors,
@@ -210,7 +226,14 @@ impl SealPlan {
         cancel: &Cancel,
     ) -> Result<SegmentFiles, SegmentError> {
         let rows = &self.segments[segment];
-        write::write(None, &self.schema, &self.sources, rows, compression, cancel)
+        write::write(
+            None,
+            &self.schema,
+            (&self.sources, rows),
+            Files::All,
+            compression,
+            cancel,
+        )
     }
 }
 

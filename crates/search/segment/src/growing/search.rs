@@ -12,7 +12,8 @@ use crate::{
     Bounds, GroupValue, Hit, Method, SearchSpec, SearchWork, SegmentError,
     by_element::{Numbering, elements_of},
     filter::dictionary::GroupingRound,
-    grouping, rows, table,
+    grouping, rows,
+    updates::UpdatedRows,
     vectors::{ColumnScan, VectorColumn},
 };
 
@@ -37,14 +38,19 @@ impl SearchedChunk<'_> {
         schema: &CollectionSchema,
         spec: &SearchSpec,
         full: &[GroupValue],
+        updates: &UpdatedRows,
         cancel: &Cancel,
     ) -> Result<Cow<'_, BitSet>, SegmentError> {
         let Some(round) = GroupingRound::of(spec, self.column, full) else {
             return Ok(Cow::Borrowed(&self.positions));
         };
-        let rows = self
-            .chunk
-            .outside_groups(schema, &round, self.rows.clone(), cancel)?;
+        let rows = self.chunk.outside_groups(
+            schema,
+            &round,
+            self.rows.clone(),
+            (updates, spec.at),
+            cancel,
+        )?;
         Ok(Cow::Owned(
             self.column.allowed_positions(&rows).into_owned(),
         ))
@@ -229,7 +235,7 @@ impl GrowingSegment {
             let nearest = |k: usize, full: &[GroupValue]| -> Result<_, SegmentError> {
                 let positions = searched
                     .iter()
-                    .map(|part| part.outside_groups(&schema, spec, full, cancel))
+                    .map(|part| part.outside_groups(&schema, spec, full, &self.updates, cancel))
                     .collect::<Result<Vec<_>, _>>()?;
                 let passing = positions.iter().map(|it| it.count()).sum();
                 distances.update(|sum| sum + passing);
@@ -261,7 +267,7 @@ impl GrowingSegment {
                     let groups = |numbers: &[u32]| {
                         let rows = numbering.rows(numbers);
                         grouping::groups_of(group_by, |field| {
-                            table::gather(&chunks, &schema, field, &rows)
+                            self.gather(&chunks, field, &rows, spec.at)
                         })
                     };
                     let found =

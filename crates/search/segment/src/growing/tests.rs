@@ -144,14 +144,24 @@ fn fetch_returns_the_rows_of_hits_in_the_given_order() {
             .all(|pair| pair[0].distance <= pair[1].distance)
     );
     let addresses: Vec<RowIdx> = hits.iter().map(|hit| hit.row.row).collect();
-    let batch = segment.fetch(&addresses, &[ID, field.id]).unwrap();
+    let batch = segment
+        .fetch(&addresses, &[ID, field.id], Timestamp::MAX)
+        .unwrap();
     let fetched = crate::Rows {
         batch,
         is_cut: false,
     };
     assert_eq!(ints_of(&fetched), hit_ids(hits));
-    segment.fetch(&[RowIdx(100)], &[ID]).unwrap_err();
-    assert_eq!(segment.fetch(&[], &[field.id]).unwrap().num_rows(), 0);
+    segment
+        .fetch(&[RowIdx(100)], &[ID], Timestamp::MAX)
+        .unwrap_err();
+    assert_eq!(
+        segment
+            .fetch(&[], &[field.id], Timestamp::MAX)
+            .unwrap()
+            .num_rows(),
+        0
+    );
 }
 
 #[test]
@@ -218,7 +228,7 @@ fn fields_added_later_are_read_from_older_rows() {
     vector.nullable = true;
     newer.fields.extend([number.clone(), vector.clone()]);
     let newer = Arc::new(newer);
-    let fetch = || segment.fetch(&[RowIdx(1)], &[number.id, vector.id]);
+    let fetch = || segment.fetch(&[RowIdx(1)], &[number.id, vector.id], Timestamp::MAX);
     assert!(
         fetch().is_err(),
         "the segment does not know the new schema yet"

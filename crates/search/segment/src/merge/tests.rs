@@ -31,7 +31,7 @@ pub(crate) fn merge(
     let ttl_before = ttl_before.map(Into::into);
     let merge = Merge::new(segments, drop_deleted_before, &schema, ttl_before, cancel)?;
     Ok(Merged {
-        files: merge.write(0, &in_memory, Compression::Always, cancel)?,
+        files: merge.write(0, Files::All, &in_memory, Compression::Always, cancel)?,
         dropped: merge.dropped(),
     })
 }
@@ -66,13 +66,13 @@ fn temporary_files_have_the_bytes_that_are_written_in_memory() {
     let cancel = &Cancel::new();
     let merge = of_two(&schema, 300);
     let streamed = merge
-        .write(0, &in_memory, Compression::Always, cancel)
+        .write(0, Files::All, &in_memory, Compression::Always, cancel)
         .unwrap();
     let whole = write::write(
         None,
         &schema,
-        &merge.sources,
-        &merge.parts[0],
+        (&merge.sources, &merge.parts[0]),
+        Files::All,
         Compression::Always,
         cancel,
     )
@@ -90,7 +90,13 @@ fn a_full_disk_fails_the_merge() {
     }
     let merge = of_two(&every_type(DataType::Int64), 300);
     let error = merge
-        .write(0, &too_small, Compression::Always, &Cancel::new())
+        .write(
+            0,
+            Files::All,
+            &too_small,
+            Compression::Always,
+            &Cancel::new(),
+        )
         .unwrap_err();
     assert!(matches!(error, SegmentError::Scratch(_)), "{error:?}");
 }
@@ -115,11 +121,17 @@ fn rows_are_divided_into_ranges_of_the_clustering_key() {
     let mut deleted = 0;
     for part in 0..3 {
         let files = merge
-            .write(part, &in_memory, Compression::Always, &Cancel::new())
+            .write(
+                part,
+                Files::All,
+                &in_memory,
+                Compression::Always,
+                &Cancel::new(),
+            )
             .unwrap();
         let segment = open(&schema, 9, files);
         let all: Vec<RowIdx> = (0..segment.len() as u32).map(RowIdx).collect();
-        let batch = segment.fetch(&all, &fields).unwrap();
+        let batch = segment.fetch(&all, &fields, Timestamp::MAX).unwrap();
         let own = batch.column(0).as_primitive::<Int64Type>().values();
         for (source, new_rows) in (0..).zip(merge.new_rows(part)) {
             let mut moved = (source..).step_by(2).zip(new_rows);

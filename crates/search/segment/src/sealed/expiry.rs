@@ -7,7 +7,7 @@ use std::{ops::Range, sync::Arc};
 
 use arrow_array::Int64Array;
 use holdfast_index::BitSet;
-use holdfast_types::FieldId;
+use holdfast_types::{FieldId, Timestamp, TtlCutoff};
 use parking_lot::Mutex;
 
 use super::{Core, SealedSegment, visibility::RowSet};
@@ -18,18 +18,30 @@ use crate::{SegmentError, fields::downcast};
 pub(super) struct Unexpired(Mutex<Option<(FieldId, Range<i64>, RowSet)>>);
 
 impl SealedSegment {
-    /// As [`Core::unexpired`]; `None` for all rows.
-    pub(crate) fn unexpired(
-        &self,
-        field: FieldId,
-        now: i64,
-    ) -> Result<Option<Arc<BitSet>>, SegmentError> {
-        Ok(self.core.unexpired(field, now)?.some().cloned())
+    /// The rows that have not expired by their latest values, deleted ones included.
+    pub(crate) fn unexpired(&self, cutoff: TtlCutoff) -> Result<BitSet, SegmentError> {
+        let core = &*self.core;
+        let mut rows = match cutoff.field {
+            Some((field, now)) => core.unexpired(field, now)?.into_bits(self.len()),
+            None => BitSet::full(self.len()),
+        };
+        if let Some(expired) = cutoff.written {
+            for row in (0..self.len()).filter(|row| core.timestamp(*row) <= expired) {
+                rows.clear(row);
+            }
+        }
+        if core.updates.concern_expiry(cutoff) {
+            let stored = |field, rows: &[u32]| core.gather_stored(field, rows);
+            let all = BitSet::full(self.len());
+            core.updates
+                .correct_expiry((cutoff, Timestamp::MAX), &all, &mut rows, &stored)?;
+        }
+        Ok(rows)
     }
 }
 
 impl Core {
-    /// The rows whose value in a `Timestamptz` field is null or after `now`, deleted ones included.
+    /// The rows whose stored value in a `Timestamptz` field is null or after `now`, deleted ones included.
     pub(super) fn unexpired(&self, field: FieldId, now: i64) -> Result<RowSet, SegmentError> {
         if let Some((known, holds, rows)) = &*self.unexpired.0.lock()
             && *known == field

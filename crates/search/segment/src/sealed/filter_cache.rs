@@ -1,11 +1,11 @@
-//! The rows that passed the filters of recent reads. Rows never change, so an answer holds as long
-//! as the schema does. It ignores deletes, which readers apply afterwards.
+//! The rows that passed the filters of recent reads. An answer holds as long as the schema does,
+//! except for the rows that are updated later. It ignores deletes, which readers apply afterwards.
 
 use std::{collections::VecDeque, sync::Arc};
 
 use holdfast_expr::Predicate;
 use holdfast_index::BitSet;
-use holdfast_types::CollectionSchema;
+use holdfast_types::{CollectionSchema, Timestamp};
 use parking_lot::Mutex;
 
 use crate::filter::estimate::{BRIEF_BYTES_MAX, is_brief};
@@ -20,7 +20,15 @@ pub(super) const ROWS_MIN: usize = 1_024;
 struct Entry {
     filter: Predicate,
     schema_version: i32,
-    rows: Arc<BitSet>,
+    answer: Answer,
+}
+
+/// The rows that pass a filter.
+#[derive(Clone, Debug)]
+pub(super) struct Answer {
+    pub(super) rows: Arc<BitSet>,
+    /// The timestamp of the last update that the answer reflects. Zero if there is none.
+    pub(super) updated: Timestamp,
 }
 
 /// An LRU cache of the rows that pass each filter, most recently used first.
@@ -42,23 +50,27 @@ impl FilterCache {
         rows >= ROWS_MIN && is_brief(filter, schema)
     }
 
-    pub(super) fn get(&self, filter: &Predicate, schema_version: i32) -> Option<Arc<BitSet>> {
+    pub(super) fn get(&self, filter: &Predicate, schema_version: i32) -> Option<Answer> {
         let mut entries = self.0.lock();
-        let is_it = |e: &Entry| e.schema_version == schema_version && e.filter == *filter;
-        let at = entries.iter().position(is_it)?;
-        let entry = entries.remove(at)?;
-        let rows = Arc::clone(&entry.rows);
-        entries.push_front(entry);
-        Some(rows)
+        let entry = take(&mut entries, filter, schema_version)?;
+        Some(entries.push_front_mut(entry).answer.clone())
     }
 
-    pub(super) fn insert(&self, filter: Predicate, schema_version: i32, rows: Arc<BitSet>) {
+    /// Keeps an answer, unless there is one that reflects later updates.
+    pub(super) fn insert(&self, filter: &Predicate, schema_version: i32, answer: Answer) {
         let mut entries = self.0.lock();
+        let known = take(&mut entries, filter, schema_version);
+        let later = known.filter(|known| known.answer.updated > answer.updated);
         entries.truncate(FILTERS_MAX - 1);
-        entries.push_front(Entry {
-            filter,
+        entries.push_front(later.unwrap_or_else(|| Entry {
+            filter: filter.clone(),
             schema_version,
-            rows,
-        });
+            answer,
+        }));
     }
+}
+
+fn take(entries: &mut VecDeque<Entry>, filter: &Predicate, schema_version: i32) -> Option<Entry> {
+    let is_it = |e: &Entry| e.schema_version == schema_version && e.filter == *filter;
+    entries.remove(entries.iter().position(is_it)?)
 }

@@ -8,7 +8,11 @@ use holdfast_index::{BitSet, Cancel};
 use holdfast_types::{CollectionSchema, PkList, Timestamp, TtlCutoff};
 use roaring::RoaringBitmap;
 
-use super::{Core, FilterCache, SealedSegment, filter_cache, visibility::RowSet};
+use super::{
+    Core, FilterCache, SealedSegment,
+    filter_cache::{self, Answer},
+    visibility::RowSet,
+};
 use crate::{
     FilterMethod, SearchSpec, SegmentError,
     by_element::elements_of,
@@ -20,6 +24,7 @@ use crate::{
         estimate::{FilterEstimate, is_brief},
         truth,
     },
+    updates::UpdatedFilter,
     vectors::VectorColumn,
 };
 
@@ -31,9 +36,8 @@ impl SealedSegment {
     /// Returns 0 if no preparation is needed, and `None` if the cost is unknown or the result would
     /// not be cached.
     #[must_use]
-    pub fn filter_cost(&self, filter: &Predicate) -> Option<u64> {
-        let schema = self.schema();
-        if self.core.filters.get(filter, schema.version).is_some() {
+    pub fn filter_cost(&self, filter: &Predicate, at: Timestamp) -> Option<u64> {
+        if self.cached(filter, at).is_some() {
             return Some(0);
         }
         self.estimate(filter).map(|estimate| estimate.cost)
@@ -44,6 +48,9 @@ impl SealedSegment {
     pub(super) fn estimate(&self, filter: &Predicate) -> Option<FilterEstimate> {
         let schema = self.schema();
         let rows = self.len();
+        if !self.core.updates.fields_read_by(filter).is_empty() {
+            return None;
+        }
         if !is_brief(filter, &schema) {
             return FilterEstimate::of_scan(Some(filter), rows).filter(|_| {
                 rows < filter_cache::ROWS_MIN && !self.core.compressed.is_read_by(filter)
@@ -66,26 +73,65 @@ impl SealedSegment {
 
     /// Evaluates and caches a filter that has a [`Self::filter_cost`], so that the cost of a search
     /// with it is known. Errors are ignored here; the search reports them.
-    pub fn prepare_filter(&self, filter: &Predicate) {
-        let cache = &self.core.filters;
-        let version = self.schema().version;
-        if self.len() >= filter_cache::ROWS_MIN
-            && cache.get(filter, version).is_none()
-            && let Ok(passing) =
-                self.passing(RowSet::All, filter, FilterTrace::default(), &Cancel::new())
-        {
-            cache.insert(filter.clone(), version, passing);
+    pub fn prepare_filter(&self, filter: &Predicate, at: Timestamp) {
+        if self.len() >= filter_cache::ROWS_MIN && self.cached(filter, at).is_none() {
+            drop(self.evaluate_and_cache(filter, at, FilterTrace::default(), &Cancel::new()));
         }
+    }
+
+    /// The timestamp of the last update up to `at` that can change the result of a filter.
+    fn last_update(&self, filter: &Predicate, at: Timestamp) -> Timestamp {
+        let updates = &self.core.updates;
+        updates.last_update(&updates.fields_read_by(filter), at)
+    }
+
+    /// All rows that pass a filter at `at`, if an earlier read has found them.
+    fn cached(&self, filter: &Predicate, at: Timestamp) -> Option<Arc<BitSet>> {
+        let known = self.core.filters.get(filter, self.schema().version)?;
+        (known.updated == self.last_update(filter, at)).then_some(known.rows)
+    }
+
+    /// Finds all rows that pass a filter at `at`, and caches them. If the cache has the answer for
+    /// another timestamp, only the rows that were updated in between are tested.
+    fn evaluate_and_cache(
+        &self,
+        filter: &Predicate,
+        at: Timestamp,
+        trace: FilterTrace<'_>,
+        cancel: &Cancel,
+    ) -> Result<Arc<BitSet>, SegmentError> {
+        let core = &*self.core;
+        let version = self.schema().version;
+        let updated = self.last_update(filter, at);
+        let rows = Arc::new(match core.filters.get(filter, version) {
+            None => self.passing(RowSet::All, (filter, at), trace, cancel)?,
+            Some(known) => {
+                let period = (known.updated, at);
+                let changed = core
+                    .updates
+                    .rows_between(&filter.fields(), period, self.len());
+                let mut rows = Arc::unwrap_or_clone(known.rows);
+                rows.and_not(&changed);
+                let changed = RowSet::Some(changed.into());
+                rows.or(&self.passing(changed, (filter, at), trace, cancel)?);
+                rows
+            }
+        });
+        let answer = Answer {
+            rows: Arc::clone(&rows),
+            updated,
+        };
+        core.filters.insert(filter, version, answer);
+        Ok(rows)
     }
 
     /// An upper bound on the number of rows that pass a filter. `None` if finding them may take
     /// long.
-    pub(super) fn passing_max(&self, filter: &Predicate) -> Option<usize> {
+    pub(super) fn passing_max(&self, filter: &Predicate, at: Timestamp) -> Option<usize> {
         if self.len() < filter_cache::ROWS_MIN {
             return self.estimate(filter).map(|estimate| estimate.rows_max);
         }
-        let known = self.core.filters.get(filter, self.schema().version);
-        known.map(|rows| rows.count())
+        self.cached(filter, at).map(|rows| rows.count())
     }
 
     /// The rows that are visible and for which the filter is true.
@@ -105,12 +151,15 @@ impl SealedSegment {
         let Some(filter) = filter.filter(|f| !f.is_always_true()) else {
             return Ok(visible);
         };
-        let cache = &self.core.filters;
         let schema = self.schema();
-        let cached = cache.get(filter, schema.version);
+        let cached = self.cached(filter, at);
         if cached.is_none() {
             self.core.build_dictionaries(filter, cancel);
         }
+        let only_visible = |visible| {
+            let passing = self.passing(visible, (filter, at), trace, cancel)?;
+            Ok(RowSet::Some(passing.into()))
+        };
         let mut passing = match cached {
             Some(passing) => {
                 trace.add(FilterMethod::Cache, filter, &schema);
@@ -119,24 +168,16 @@ impl SealedSegment {
             None if self.deleted() <= self.len() / 2
                 && FilterCache::admits(filter, &schema, self.len()) =>
             {
-                let passing = match self.passing(RowSet::All, filter, trace, cancel) {
+                match self.evaluate_and_cache(filter, at, trace, cancel) {
                     // Retry with only the visible rows: the row that caused the error may have been
                     // deleted for that very reason.
                     Err(SegmentError::Invalid(_)) if visible.some().is_some() => {
-                        return self
-                            .passing(visible, filter, trace, cancel)
-                            .map(RowSet::Some);
+                        return only_visible(visible);
                     }
                     passing => passing?,
-                };
-                cache.insert(filter.clone(), schema.version, Arc::clone(&passing));
-                passing
+                }
             }
-            None => {
-                return self
-                    .passing(visible, filter, trace, cancel)
-                    .map(RowSet::Some);
-            }
+            None => return only_visible(visible),
         };
         if let Some(visible) = visible.some() {
             Arc::make_mut(&mut passing).and(visible);
@@ -166,19 +207,31 @@ impl SealedSegment {
         Ok(RowSet::Some(Arc::new(elements)))
     }
 
-    /// Returns the subset of `rows` for which the filter is true.
-    fn passing(
+    /// Returns the subset of `rows` for which the filter is true at a timestamp.
+    pub(super) fn passing(
         &self,
         rows: RowSet,
-        filter: &Predicate,
+        (filter, at): (&Predicate, Timestamp),
         trace: FilterTrace<'_>,
         cancel: &Cancel,
-    ) -> Result<Arc<BitSet>, SegmentError> {
-        let (mut bits, rest) = self.filter_by_indexes(rows, filter, trace, cancel)?;
-        if let Some(rest) = rest {
-            bits = self.scan(&rest, bits, trace, cancel)?;
-        }
-        Ok(Arc::new(bits))
+    ) -> Result<BitSet, SegmentError> {
+        let stored_passing = |condition: &Predicate, rows: BitSet| {
+            let rows = RowSet::Some(rows.into());
+            match self.filter_by_indexes(rows, condition, trace, cancel)? {
+                (bits, Some(rest)) => self.scan(&rest, bits, trace, cancel),
+                (bits, None) => Ok(bits),
+            }
+        };
+        let read = UpdatedFilter {
+            updates: &self.core.updates,
+            at,
+            schema: &self.schema(),
+            stored_values: &|field, rows| self.core.gather_stored(field, rows),
+            stored_passing: &stored_passing,
+            trace,
+            cancel,
+        };
+        read.passing(filter, rows.into_bits(self.len()))
     }
 
     /// Returns the subset of `rows` for which the filter is true, by reading their columns.

@@ -28,6 +28,7 @@ use crate::{
     filter::dictionary::Dictionaries,
     sparse_column, table,
     terms::TermCache,
+    updates::UpdatedRows,
     vectors::VectorColumn,
     write::{BATCH_ROWS, ROW_COLUMN},
 };
@@ -115,8 +116,10 @@ impl SealedSegment {
         checksums: Checksums,
     ) -> Result<Self, DamagedSegment> {
         let bytes = files.iter().map(|f| f.bytes.len() as u64).sum();
-        // The Deletes file is read completely here, and not needed later.
-        let read_later = files.iter().filter(|f| f.role != FileRole::Deletes);
+        // The Deletes and Updates files are read completely here, and not needed later.
+        let read_later = files
+            .iter()
+            .filter(|f| ![FileRole::Deletes, FileRole::Updates].contains(&f.role));
         let read_later = read_later.map(|f| (f.name.clone(), f.bytes.clone()));
         let read_later = read_later.collect();
         let mut by_role: HashMap<FileRole, SegmentFile> = HashMap::new();
@@ -197,6 +200,7 @@ impl SealedSegment {
             .collect::<Result<Vec<(FieldId, VectorColumn)>, DamagedSegment>>()?;
         let deleted = file::deletes::read(&deletes.name, &deletes.bytes, rows)?;
         stats.deleted_rows = deleted.len() as u64;
+        let updates = UpdatedRows::open(by_role.get(&FileRole::Updates), rows, &deleted)?;
         let core = Arc::new(Core {
             id,
             partition,
@@ -207,6 +211,8 @@ impl SealedSegment {
             keys,
             stats,
             deletes: RwLock::new(Deletes::new(rows, deleted)),
+            updates,
+            unresolved_updates: Default::default(),
             terms: TermCache::default(),
             filters: super::FilterCache::default(),
             dictionaries: Dictionaries::new(rows),
@@ -238,6 +244,7 @@ fn stats_of(chunks: &[ScalarChunk], keys: &Keys, bytes: u64) -> SegmentStats {
         pk_max: keys.get(keys.len() - 1),
         deleted_rows: 0,
         times: Vec::new(),
+        updates: None,
     }
 }
 

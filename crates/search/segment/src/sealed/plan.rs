@@ -48,7 +48,7 @@ impl SealedSegment {
         let live = rows - self.deleted();
         let passing = match &spec.filter {
             None => live,
-            Some(filter) => self.passing_max(filter)?.min(live),
+            Some(filter) => self.passing_max(filter, spec.at)?.min(live),
         };
         let column = core.vectors(spec.field).ok()?;
         let vectors = column.positions();

@@ -6,6 +6,7 @@
 
 use holdfast_expr::{Function, Predicate};
 use holdfast_index::{BitSet, Cancel, Neighbor};
+use holdfast_types::Timestamp;
 
 use super::SealedSegment;
 use crate::{
@@ -39,6 +40,7 @@ pub(super) struct PostFilter<'a> {
     hits: usize,
     /// The number of nearest rows among which the hits are expected.
     depth: usize,
+    at: Timestamp,
     cancel: &'a Cancel,
 }
 
@@ -63,6 +65,7 @@ impl SealedSegment {
             fast: filter::all_of(&fast),
             hits: spec.top_k,
             depth: spec.top_k,
+            at: spec.at,
             cancel,
         };
         let sample = rows::spread(self.len()).take(SAMPLE_ROWS);
@@ -138,7 +141,8 @@ impl PostFilter<'_> {
         // The values are copied, so read only 64 rows at a time.
         let words = all(rows.chunks(u64::BITS as usize).map(|rows| {
             let fields = self.slow.fields().into_iter();
-            let columns = fields.map(|field| Ok((field, self.segment.core.gather(field, rows)?)));
+            let columns =
+                fields.map(|field| Ok((field, self.segment.core.gather(field, rows, self.at)?)));
             let slice = filter::Slice {
                 batch: &table::batch_of(&schema, all(columns)?, rows.len())?,
                 schema: &schema,

@@ -1,6 +1,7 @@
 //! Leaves a segment out of a read if the ranges of its keys or fields show that no row can pass.
 //!
-//! The range of a field is computed when a filter first needs it. It covers deleted rows too.
+//! The range of a field is computed when a filter first needs it. It covers deleted rows too. A field
+//! with updates has no range.
 
 use std::sync::Arc;
 
@@ -79,6 +80,9 @@ impl Core {
         if field == schema.primary().id {
             return Some(key_range(&self.stats.pk_min, &self.stats.pk_max));
         }
+        if self.updates.has_field(field) {
+            return None;
+        }
         let ranges = self.ranges.0.lock();
         let mut ranges = ranges.iter();
         let found = ranges.find(|(id, version, _)| (*id, *version) == (field, schema.version));
@@ -90,6 +94,7 @@ impl Core {
     fn compute_range(&self, schema: &CollectionSchema, field: FieldId) -> Option<Arc<ValueRange>> {
         if self.scalars.bytes_to_read(field) > COLUMN_BYTES_MAX
             || self.compressed.get(field).is_some()
+            || self.updates.has_field(field)
         {
             return None;
         }

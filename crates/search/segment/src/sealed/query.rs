@@ -46,7 +46,7 @@ impl SealedSegment {
         let found = self.find(spec, cancel)?;
         let rows: Vec<RowIdx> = found.iter().map(|found| found.row).collect();
         Ok(Rows {
-            batch: self.fetch(&rows, &spec.columns(&self.core.read_schema.get()))?,
+            batch: self.fetch(&rows, &spec.columns(&self.core.read_schema.get()), spec.at)?,
             is_cut: false,
         })
     }
@@ -144,9 +144,13 @@ impl SealedSegment {
             rows
         };
         let core = &*self.core;
+        let updated = query.take_updated(&core.updates, &mut rows);
         let taken =
             core.dictionaries
                 .take_for_summary(query, &self.schema(), core, &mut rows, cancel);
+        if let Some(updated) = updated {
+            rows.or(&updated);
+        }
         let rest = MatchingPart::without_dictionaries(rows);
         Ok(MatchingRows {
             first_row: RowRef {
@@ -158,13 +162,18 @@ impl SealedSegment {
         })
     }
 
-    /// The fields of these rows, in the given order. Rows may occur several times, and may be
+    /// The fields of these rows at `at`, in the given order. Rows may occur several times, and may be
     /// deleted.
     ///
     /// # Errors
     /// [`SegmentError::NoSuchRow`], [`SegmentError::UnknownField`].
-    pub fn fetch(&self, rows: &[RowIdx], fields: &[FieldId]) -> Result<RecordBatch, SegmentError> {
-        self.fetch_for(rows, fields, &[])
+    pub fn fetch(
+        &self,
+        rows: &[RowIdx],
+        fields: &[FieldId],
+        at: Timestamp,
+    ) -> Result<RecordBatch, SegmentError> {
+        self.fetch_for(rows, fields, &[], at)
     }
 
     /// Like [`Self::fetch`]. Where `inputs` name only paths of a JSON field, its documents may lack
@@ -177,6 +186,7 @@ impl SealedSegment {
         rows: &[RowIdx],
         fields: &[FieldId],
         inputs: &[Input],
+        at: Timestamp,
     ) -> Result<RecordBatch, SegmentError> {
         let core = &*self.core;
         let rows: Vec<u32> = rows.iter().map(|row| row.0).collect();
@@ -184,24 +194,30 @@ impl SealedSegment {
             let rows = self.len();
             return Err(SegmentError::NoSuchRow { row, rows });
         }
-        let gather = |field: FieldId| {
+        core.resolve_updates_of(&rows)?;
+        let stored = |field: FieldId, rows: &[u32]| {
             let own = inputs.iter().filter(|input| input.field() == field);
             let paths: Option<Vec<_>> = own.map(Input::json_path).collect();
-            let reduced = paths.and_then(|paths| core.scalars.gather_paths(&paths, &rows));
+            let reduced = paths.and_then(|paths| core.scalars.gather_paths(&paths, rows));
             match reduced {
                 Some(stored) => core.compressed.decompress(field, stored?),
-                None => core.gather(field, &rows),
+                None => core.gather_stored(field, rows),
             }
+        };
+        let gather = |field| {
+            core.updates
+                .gather(field, &rows, at, |rows| stored(field, rows))
         };
         let columns = all(fields.iter().map(|id| Ok((*id, gather(*id)?))))?;
         table::batch_of(&core.read_schema.get(), columns, rows.len())
     }
 
-    /// The length in bytes of a row's text, if the row was written with that field and the column is mapped.
+    /// About the length in bytes of a row's text, if the row was written with that field and the column is mapped.
     #[must_use]
     pub fn text_bytes(&self, row: RowIdx, field: FieldId) -> Option<u64> {
         let decompressor = self.core.compressed.get(field);
-        self.core.scalars.text_bytes(field, decompressor, row.0)
+        let stored = self.core.scalars.text_bytes(field, decompressor, row.0)?;
+        Some(self.core.updates.text_bytes(field, row.0, stored))
     }
 
     /// Calls `prefetch` with the dense vectors that [`Self::fetch`] will read.
@@ -250,6 +266,16 @@ impl SealedSegment {
         };
         let (mut bits, rest) = match spec.filter.as_deref() {
             None => (visible.into_bits(self.len()), None),
+            // Updated rows are not tested chunk by chunk.
+            Some(filter) if !core.updates.fields_read_by(filter).is_empty() => {
+                let passing = match spec.keys {
+                    None => self.allowed_by_query(spec, cancel)?.into_bits(self.len()),
+                    Some(_) => {
+                        self.passing(visible, (filter, spec.at), FilterTrace::default(), cancel)?
+                    }
+                };
+                (passing, None)
+            }
             Some(filter) => {
                 core.build_dictionaries(filter, cancel);
                 self.filter_by_indexes(visible, filter, FilterTrace::default(), cancel)?

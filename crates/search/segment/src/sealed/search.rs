@@ -99,7 +99,9 @@ impl SealedSegment {
                         |k, full| self.nearest_outside(full, &search, query, k),
                         |numbers| {
                             let rows = numbering.rows(numbers);
-                            grouping::groups_of(group_by, |field| core.gather(field, &rows))
+                            grouping::groups_of(group_by, |field| {
+                                core.gather(field, &rows, spec.at)
+                            })
                         },
                     )?;
                     found.into_iter().map(|(n, g)| (n, Some(g))).collect()
@@ -129,8 +131,9 @@ impl SealedSegment {
         };
         let core = &*self.core;
         let mut rows = search.allowed.clone().into_bits(self.len());
-        let gather = |field, rows: &[u32]| core.gather(field, rows);
+        let gather = |field, rows: &[u32]| core.gather(field, rows, spec.at);
         let source = (&core.dictionaries, core as &dyn Source);
+        let source = round.is_stored(&core.updates).then_some(source);
         round.remove_full_groups(source, &gather, &self.schema(), &mut rows, cancel)?;
         if rows.count() == search.allowed.count(self.len()) {
             return search.nearest(query, k);

@@ -66,6 +66,7 @@ impl SealedSegment {
             .deletes
             .read()
             .of_slice(namespace, rows.clone(), &keys, &core.stats);
+        core.resolve_updates(namespace, &rows, &keys);
         let slice = Core {
             id: core.id,
             partition: core.partition,
@@ -76,12 +77,15 @@ impl SealedSegment {
                 pk_max: keys.get(rows.len() - 1),
                 deleted_rows: deletes.len() as u64,
                 times: Vec::new(),
+                updates: None,
                 saved_bytes: Vec::new(),
                 ..core.stats
             },
             vectors,
             keys,
             deletes: RwLock::new(deletes),
+            updates: core.updates.slice(rows.start as u32),
+            unresolved_updates: Default::default(),
             terms: Default::default(),
             filters: Default::default(),
             dictionaries: Dictionaries::new(rows.len()),
@@ -98,7 +102,7 @@ impl SealedSegment {
 impl Core {
     /// The stored keys of a namespace's rows. Without the Keys file, they are derived from the column
     /// of the client's keys.
-    fn keys_of_slice(
+    pub(super) fn keys_of_slice(
         &self,
         namespace: &Namespace,
         rows: Range<usize>,

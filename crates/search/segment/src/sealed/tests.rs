@@ -81,7 +81,7 @@ fn values_of_every_type_survive_sealing_and_merging() {
         };
         let segment = sealed(&schema, &keys, 5);
         let all: Vec<RowIdx> = (0..300).map(RowIdx).collect();
-        check(&segment.fetch(&all, &fields).unwrap());
+        check(&segment.fetch(&all, &fields, Timestamp::MAX).unwrap());
         let spec = QuerySpec {
             fields: fields.clone(),
             ..query_spec()
@@ -98,7 +98,11 @@ fn values_of_every_type_survive_sealing_and_merging() {
             (stats.pk_min, stats.pk_max),
             (pk(&schema, 0), pk(&schema, 299))
         );
-        check(&open(&schema, 2, merged).fetch(&all, &fields).unwrap());
+        check(
+            &open(&schema, 2, merged)
+                .fetch(&all, &fields, Timestamp::MAX)
+                .unwrap(),
+        );
     }
 }
 
@@ -427,7 +431,11 @@ fn columns_longer_than_a_batch_are_read_across_batches() {
         expect
     );
     let batch = segment
-        .fetch(&[RowIdx(69_999), RowIdx(0), RowIdx(65_536)], &[ID])
+        .fetch(
+            &[RowIdx(69_999), RowIdx(0), RowIdx(65_536)],
+            &[ID],
+            Timestamp::MAX,
+        )
         .unwrap();
     assert_eq!(
         ints_of(&crate::Rows {

@@ -228,7 +228,25 @@ impl Core {
         if self.keys.only_namespaces().is_some() {
             return Err(SegmentError::Internal(ONLY_SLICES.to_owned()));
         }
-        let TtlCutoff { written, field } = ttl_before.unwrap_or_default();
+        let cutoff = ttl_before.unwrap_or_default();
+        let visible = self.visible_by_stored_values(at, cutoff)?;
+        if !self.updates.concern_expiry(cutoff) {
+            return Ok(visible);
+        }
+        let undeleted = self.visible_after(at, None)?.into_bits(self.keys.len());
+        let mut visible = visible.into_bits(self.keys.len());
+        let stored = |field, rows: &[u32]| self.gather_stored(field, rows);
+        self.updates
+            .correct_expiry((cutoff, at), &undeleted, &mut visible, &stored)?;
+        Ok(RowSet::Some(visible.into()))
+    }
+
+    /// Like [`Self::visible`], if no row had updates.
+    fn visible_by_stored_values(
+        &self,
+        at: Timestamp,
+        TtlCutoff { written, field }: TtlCutoff,
+    ) -> Result<RowSet, SegmentError> {
         let visible = self.visible_after(at, written)?;
         let Some((field, now)) = field else {
             return Ok(visible);

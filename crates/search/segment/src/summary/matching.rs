@@ -7,7 +7,9 @@ use holdfast_index::BitSet;
 use holdfast_types::RowIdx;
 
 use super::{Input, InputValues, SortKey, Summary};
-use crate::{QuerySpec, RowRef, SegmentError, filter::dictionary::Dictionary};
+use crate::{
+    QuerySpec, RowRef, SegmentError, filter::dictionary::Dictionary, updates::UpdatedRows,
+};
 
 /// A query whose matching rows are added to a summary.
 #[derive(Debug)]
@@ -36,6 +38,19 @@ impl SummaryQuery {
             inputs,
             order: summary.order(),
         }
+    }
+
+    /// Moves the rows out of `rows` whose inputs may have been updated, so that dictionaries have
+    /// outdated values for them.
+    pub(crate) fn take_updated(&self, updates: &UpdatedRows, rows: &mut BitSet) -> Option<BitSet> {
+        let mut fields = updates.fields_among(self.inputs.iter().filter_map(Input::json_path));
+        let declared = self.inputs.iter().filter(|it| it.json_path().is_none());
+        fields.extend(
+            declared
+                .map(Input::field)
+                .filter(|it| updates.has_field(*it)),
+        );
+        updates.take_changed(&fields, rows)
     }
 }
 

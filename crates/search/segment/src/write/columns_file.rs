@@ -29,6 +29,9 @@ const SCRATCH_BATCH_BYTES: usize = 16 << 20;
 /// This many keys of the greatest length fit into one column.
 const KEYS_AT_ONCE: usize = 16_384;
 
+/// The most rows of a column with updates on which its compression is trained.
+const UPDATED_SAMPLE_ROWS: usize = 4_096;
+
 /// A row of the sources: the number of its batch among all of theirs, and its position there.
 type Address = (usize, usize);
 
@@ -40,6 +43,8 @@ struct Column<'a> {
     parts: Vec<ArrayRef>,
     /// The decompressor of each part that is compressed.
     decompressors: Vec<Option<&'a Decompressor>>,
+    /// The sources with updates of this column, each with the number of its first part.
+    updated: Vec<(&'a Source, usize)>,
 }
 
 impl Column<'_> {
@@ -48,13 +53,40 @@ impl Column<'_> {
         schema.field_by_id(columns::field_id(&self.field)?)
     }
 
-    /// A value of a column of texts.
+    /// A value of a column of texts, without its updates.
     fn text(&self, (part, row): Address) -> StoredText<'_> {
         StoredText::of(&*self.parts[part], self.decompressors[part], row)
     }
 
-    /// The plain values of these rows.
+    /// The plain values of these rows, with their folded updates.
     fn gather(&self, addresses: &[Address]) -> Result<ArrayRef, SegmentError> {
+        self.gather_updated(addresses, &self.updated)
+    }
+
+    /// Like [`Self::gather`], with only the updates of these sources.
+    fn gather_updated(
+        &self,
+        addresses: &[Address],
+        sources: &[(&Source, usize)],
+    ) -> Result<ArrayRef, SegmentError> {
+        let (Some(((source, first), others)), Some(field)) =
+            (sources.split_first(), columns::field_id(&self.field))
+        else {
+            return self.gather_stored(addresses);
+        };
+        let row_of = |(part, position): Address| {
+            let (base, _) = source.batches.get(part.checked_sub(*first)?)?;
+            Some((base + position) as u32)
+        };
+        let folding = &source.folding;
+        folding
+            .updates
+            .gather_items(field, (addresses, row_of), folding.folded_until, |rest| {
+                self.gather_updated(rest, others)
+            })
+    }
+
+    fn gather_stored(&self, addresses: &[Address]) -> Result<ArrayRef, SegmentError> {
         if self.decompressors.iter().any(Option::is_some) {
             return texts::plain_column(addresses.iter().map(|at| self.text(*at)));
         }
@@ -120,7 +152,17 @@ impl<'a> Scalars<'a> {
             let decompressors = sources.iter().flat_map(|source| {
                 std::iter::repeat_n(source.compressed.get(id), source.batches.len())
             });
+            let mut updated = Vec::new();
+            let mut first_part = 0;
+            for source in sources {
+                let updates = &source.folding.updates;
+                if updates.has_field(id) || (id == TIMESTAMP_FIELD && !updates.is_empty()) {
+                    updated.push((source, first_part));
+                }
+                first_part += source.batches.len();
+            }
             columns.push(Column {
+                updated,
                 field: table::field_of(schema, id, nulls)?,
                 parts,
                 decompressors: decompressors.collect(),
@@ -214,8 +256,26 @@ impl<'a> Scalars<'a> {
         let count = self.addresses.len();
         for &at in &candidates {
             let sample = rows::spread(count).take(count);
-            let sample = sample.map(|row| self.columns[at].text(self.addresses[row]));
-            compressors[at] = Compressor::train(sample, candidates.len(), compression)?;
+            let sample = sample.map(|row| self.addresses[row]);
+            let column = &self.columns[at];
+            compressors[at] = if column.updated.is_empty() {
+                Compressor::train(
+                    sample.map(|at| column.text(at)),
+                    candidates.len(),
+                    compression,
+                )?
+            } else {
+                // The dictionary has pieces of the sample, and must have none of an overwritten value.
+                let mut bytes = 0;
+                let sample = sample.take(UPDATED_SAMPLE_ROWS).take_while(|at| {
+                    let is_first = bytes == 0;
+                    bytes += column.text(*at).len().unwrap_or(0);
+                    is_first || bytes <= SCRATCH_BATCH_BYTES
+                });
+                let values = column.gather(&Vec::from_iter(sample))?;
+                let sample = (0..values.len()).map(|at| StoredText::of(&*values, None, at));
+                Compressor::train(sample, candidates.len(), compression)?
+            };
         }
         Ok(compressors)
     }

@@ -2,19 +2,16 @@
 
 use std::{iter, ops::Range};
 
-use holdfast_types::FieldSchema;
 use icu_properties::{CodePointMapData, props::Script};
 use icu_segmenter::{WordSegmenter, options::WordBreakInvariantOptions};
-use serde_json::Value;
 
 use super::{Output, runs::words};
 use crate::{
     chain::{Each, Tokenizer},
-    definition::DEFINITION_BYTES_MAX,
     stop::Stop,
     token::Kind,
     unicode::{is_alphanumeric, is_joiner, is_mark},
-    version::{self, Rules},
+    version::Rules,
 };
 
 pub(super) const NAME: &str = "multilingual";
@@ -88,30 +85,10 @@ fn lacks_spaces(c: char) -> bool {
     }
 }
 
-/// Whether a client's definition has the tokenizer `multilingual` anywhere. Release 0.6.0 can't read such a one.
-#[must_use]
-pub fn is_multilingual(definition: &str) -> bool {
-    definition.len() <= DEFINITION_BYTES_MAX
-        && serde_json::from_str(definition).is_ok_and(|value| is_named_in(&value))
-}
-
-/// Like [`is_multilingual`], for the analyzers of a field in their stored or their sent form.
-#[must_use]
-pub fn has_multilingual(field: &FieldSchema) -> bool {
-    version::as_sent(field).is_some_and(is_multilingual)
-}
-
-fn is_named_in(value: &Value) -> bool {
-    let tokenizer = &value["tokenizer"];
-    let mut entries = value.as_object().into_iter().flat_map(|it| it.values());
-    tokenizer == NAME || tokenizer["type"] == NAME || entries.any(is_named_in)
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 
-    use super::*;
     use crate::Analyzer;
 
     const DEFINITION: &str = r#"{"tokenizer": "multilingual"}"#;
@@ -155,20 +132,6 @@ mod tests {
         ) {
             let tokens = |definition| Analyzer::new(definition).unwrap().tokens(&text);
             prop_assert_eq!(tokens(DEFINITION), tokens(r#"{"tokenizer": "standard"}"#));
-        }
-    }
-
-    #[test]
-    fn the_name_counts_only_as_that_of_a_tokenizer() {
-        for definition in [
-            DEFINITION,
-            r#"{"tokenizer": {"type": "multi\u006cingual"}}"#,
-            r#"{"by_field": "l", "analyzers": {"default": {"tokenizer": "multilingual"}}}"#,
-        ] {
-            assert!(is_multilingual(definition), "{definition}");
-        }
-        for definition in ["", r#"{"type": "english", "stop_words": ["multilingual"]}"#] {
-            assert!(!is_multilingual(definition), "{definition}");
         }
     }
 }

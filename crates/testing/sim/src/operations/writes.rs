@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, ops::Range};
 
-use holdfast_proto::milvus::milvus::MutationResult;
+use holdfast_proto::milvus::milvus::{MutationResult, field_change::Operation as Change};
 
 use crate::{
     CallError, Client, ConsistencyLevel, Context, Done, Operation,
@@ -14,6 +14,8 @@ pub(super) const OPERATIONS: &[Operation] = &[
     operation!(Rows, 20, insert, calls: &["Insert"]),
     operation!(Rows, 10, upsert, calls: &["Upsert"]),
     operation!(Rows, 8, partial_upsert),
+    operation!(Rows, 10, update, calls: &["Update"]),
+    operation!(Rows, 4, update_by_filter),
     operation!(Rows, 8, delete, calls: &["Delete"]),
     operation!(Rows, 3, delete_by_filter),
     operation!(Definition, 3, insert_large_rows),
@@ -57,6 +59,19 @@ async fn partial_upsert(cx: Context) -> Done {
     cx.client()?
         .write_notes(&table, &cx.draw_keys(&table, 1..3))
         .await
+}
+
+async fn update(cx: Context) -> Done {
+    let table = table_with_own_keys(&cx)?;
+    let keys = cx.draw_keys(&table, 1..12);
+    cx.client()?.update_notes(&table, "id", &keys).await
+}
+
+async fn update_by_filter(cx: Context) -> Done {
+    let table = cx.table()?;
+    let first = cx.pick(cx.model.keys(&table))?;
+    let keys = Vec::from_iter(first..first + 5);
+    cx.client()?.update_notes(&table, "key", &keys).await
 }
 
 async fn delete(cx: Context) -> Done {
@@ -177,6 +192,32 @@ impl Client {
         });
         self.end_rows(table, write, self.call("Upsert", request).await)
             .await
+    }
+
+    /// Changes one field of those of these rows that exist. They are named by their primary keys if
+    /// `field` is `id`, and otherwise by a filter.
+    pub async fn update_notes(&self, table: &Table, field: &str, keys: &[i64]) -> Done {
+        let note = self.cx.model.serial();
+        self.note(format_args!(
+            "updates note to {note} for {field} in {keys:?} of {table}"
+        ));
+        let outcomes = |key: &i64| [Some(note), None].map(|value| (Item::Note(*key), value));
+        let write = self
+            .cx
+            .model
+            .begin(Some(table), keys.iter().flat_map(outcomes));
+        let mut request = request!(UpdateRequest for table {
+            namespace: namespace_name(keys),
+            changes: vec![rows::change("note", Change::Set, note)],
+        });
+        if field == "id" {
+            request.primary_keys = Some(rows::primary_keys(keys));
+        } else {
+            request.filter = rows::filter(field, keys);
+        }
+        // An update writes nothing for the rows that it does not find, so it begins no session.
+        let result = self.call::<MutationResult>("Update", request).await;
+        Ok(self.end(write, result.map(drop))?)
     }
 
     /// Deletes all rows.

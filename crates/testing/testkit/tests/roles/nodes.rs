@@ -230,6 +230,7 @@ async fn a_dropped_partition_disappears_at_once_and_the_rows_it_replaced_stay_de
                     partition: meta.partitions[1].id,
                     rows: Some(rows::batch(&meta.schema, &[(0, 2)])),
                     deletes: None,
+                    updates: None,
                 }],
             };
             rig.streams.write(request.clone()).await.unwrap();

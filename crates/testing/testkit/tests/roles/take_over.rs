@@ -24,7 +24,7 @@ use holdfast_node_api::{
 use holdfast_runtime::Shutdown;
 use holdfast_segment::{Holder, QuerySpec, RowRef};
 use holdfast_testkit::{Rig, Settings, rows, until};
-use holdfast_types::{ChannelId, Code, Epoch, Lsn, ManifestVersion, RowIdx};
+use holdfast_types::{ChannelId, Code, Epoch, Lsn, ManifestVersion, RowIdx, Timestamp};
 use tokio::sync::watch;
 
 async fn rig() -> Rig {
@@ -42,6 +42,7 @@ fn request(rig: &Rig, id: u64, row: (i64, i64)) -> WriteRequest {
         partition: meta.partitions[0].id,
         rows: Some(rows::batch(&meta.schema, &[row])),
         deletes: None,
+        updates: None,
     };
     WriteRequest {
         name: None,
@@ -91,6 +92,7 @@ async fn rows_are_fetched_from_every_owner_of_a_part_of_the_view() {
             holder: Holder::StreamNode { shard: 1 },
         }],
         fields: vec![rows::ID],
+        at: Timestamp::MAX,
     };
     assert_eq!(node.fetch(fetch.clone()).await.unwrap().num_rows(), 1);
     let elsewhere = ReadView {

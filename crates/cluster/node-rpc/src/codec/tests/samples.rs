@@ -451,7 +451,12 @@ pub(crate) fn row_ref(in_memory: bool) -> impl Strategy<Value = RowRef> {
 pub(crate) fn fetch() -> impl Strategy<Value = NodeFetch> {
     let fields = vec(any::<i64>().prop_map(FieldId), 0..4);
     let rows = any::<bool>().prop_flat_map(|in_memory| vec(row_ref(in_memory), 0..9));
-    (view(), rows, fields).prop_map(|(view, rows, fields)| NodeFetch { view, rows, fields })
+    (view(), rows, fields).prop_map(|(view, rows, fields)| NodeFetch {
+        view,
+        rows,
+        fields,
+        at: Timestamp::MAX,
+    })
 }
 
 pub(crate) fn hits() -> impl Strategy<Value = HitLists> {
@@ -521,6 +526,10 @@ pub(crate) fn write() -> impl Strategy<Value = WriteRequest> {
         .prop_map(|(shard, partition, rows, deletes)| WritePart {
             shard,
             partition: PartitionId(partition),
+            updates: rows
+                .clone()
+                .filter(|_| shard % 2 == 0)
+                .map(|rows| EncodedRows::encode(rows).unwrap()),
             rows: rows.map(|rows| EncodedRows::encode(rows).unwrap()),
             deletes,
         });
@@ -639,6 +648,7 @@ pub(crate) fn compaction_job() -> impl Strategy<Value = CompactionJob> {
             expired_before,
             retires_sources: false,
             division: None,
+            only_folds_updates: false,
         },
     )
 }

@@ -348,6 +348,7 @@ impl<'r> RowRestore<'r> {
                 partition: now.meta.partitions[0].id,
                 rows: None,
                 deletes: Some(added),
+                updates: None,
             };
             let deleted = self.write(&now.meta, shard, vec![part]).await?.len() as u64;
             *self.tally.rows.added.get_or_insert(0) += deleted;

@@ -1,6 +1,6 @@
-//! Undoes one delete: restores its rows as they were just before it, and changes nothing else.
+//! Undoes one delete or update: restores its rows as they were just before it, and changes nothing else.
 //!
-//! The log shows which keys the delete named, and which of them were written or deleted since.
+//! The log shows which keys it named, and which of them were written or deleted since.
 //! Those are left alone, so a second run writes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,9 +35,10 @@ impl Backups {
         let today = self.resolve(&name)?;
         let namespace = self.namespace_in(&today, task.namespace.as_deref()).await?;
         let id = task.delete_id()?;
+        let event = if id.is_update { "update" } else { "delete" };
         if today.created > id.first {
             return Err(Failure::invalid(format!(
-                "collection {} was created or restored after this delete: restore the rows with --filter and --at",
+                "collection {} was created or restored after this {event}: restore the rows with --filter and --at",
                 today.name
             )));
         }
@@ -58,13 +59,13 @@ impl Backups {
         if moments.is_empty() {
             let within = namespace.map_or("", |_| " in this namespace");
             return Err(Failure::invalid(format!(
-                "collection {} has no delete {id}{within}: `holdfast history COLLECTION` shows its deletes",
+                "collection {} has no {event} {id}{within}: `holdfast history COLLECTION` shows its {event}s",
                 today.name
             )));
         }
         if moments.len() > MOMENTS_MAX {
             return Err(Failure::invalid(format!(
-                "{id} stands for more than {MOMENTS_MAX} deletes with writes of the same keys between them: restore the rows with --filter and --at"
+                "{id} stands for more than {MOMENTS_MAX} {event}s with writes of the same keys between them: restore the rows with --filter and --at"
             )));
         }
         let start = Start {
@@ -96,7 +97,9 @@ impl Backups {
             let comparison = Comparison::new(then, &now, Wanted::Keys(keys))?;
             restore.run(&comparison).await?;
         }
-        // The report of an undo counts the rows that it leaves alone as changed.
+        // The report of an undo counts the rows that come back as deleted, and those that it leaves alone
+        // as changed.
+        restore.tally.rows.deleted += restore.tally.rows.changed;
         restore.tally.rows.changed = std::mem::take(&mut restore.tally.left_alone);
         Ok(restore.report().await)
     }

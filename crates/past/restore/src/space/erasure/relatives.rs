@@ -16,7 +16,7 @@ use std::{
 
 use futures::TryStreamExt;
 use holdfast_backup::snapshots::snapshot_of;
-use holdfast_history::{Change, Decoder, Rows, primary_keys};
+use holdfast_history::{Change, Decoder, ShardChange};
 use holdfast_meta::{CollectionMeta, Definition, collection_from_bytes};
 use holdfast_storage::{
     ObjectPath,
@@ -24,7 +24,7 @@ use holdfast_storage::{
     salvage::{Salvages, decode_summary},
 };
 use holdfast_types::{
-    ChannelId, Code, CollectionId, Failure, Pk, ShardId, Timestamp, counted, shell::operand,
+    ChannelId, Code, CollectionId, Failure, Pk, PkList, ShardId, Timestamp, counted, shell::operand,
 };
 
 use super::remaining::Remaining;
@@ -286,12 +286,15 @@ impl Space {
                         if remaining.has_erased_values(part)? {
                             holders.insert(change.collection);
                         }
-                        let keys = match part.rows {
-                            None => continue,
-                            Some(Rows::Logged(rows)) => primary_keys(rows, primary)?,
-                            Some(Rows::Imported(import)) => import.keys.clone(),
+                        let without_deletes = ShardChange {
+                            deletes: None,
+                            ..*part
                         };
-                        let rows = keys.iter().map(|key| (key, change.ts));
+                        let keys = without_deletes.changed_keys(primary)?;
+                        let rows = keys
+                            .iter()
+                            .flat_map(PkList::iter)
+                            .map(|key| (key, change.ts));
                         shards.entry(part.shard).or_default().extend(rows);
                     }
                 }

@@ -22,7 +22,7 @@ use crate::space::Space;
 /// The number of rows that are compared at a time.
 const PAGE_ROWS: usize = 50_000;
 
-/// A row's key, and when the row was written.
+/// A row's key, and when the row was written or updated.
 type Version = (Pk, Timestamp);
 
 /// The rows that a collection had at the timestamp of its erasure.
@@ -143,17 +143,17 @@ impl<'s> Remaining<'s> {
     /// Whether a record from before the erasure has a dropped field, or the keys of one of the
     /// collection's own deletes.
     pub(super) fn has_erased_values(&self, part: &ShardChange<'_>) -> Result<bool, Failure> {
-        let has_dropped_field = match part.rows {
-            None => false,
-            Some(Rows::Logged(rows)) => {
-                (self.dropped.iter()).any(|id| columns::column(rows, *id).is_some())
-            }
-            Some(Rows::Imported(import)) => {
-                let segments = import.segments.iter().map(imported::decode);
-                let segments = segments.collect::<Result<Vec<_>, _>>()?;
-                segments.iter().any(|it| it.may_have_any(&self.dropped))
-            }
-        };
+        let has_any = |batch| (self.dropped.iter()).any(|id| columns::column(batch, *id).is_some());
+        let has_dropped_field = part.updates.is_some_and(has_any)
+            || match part.rows {
+                None => false,
+                Some(Rows::Logged(rows)) => has_any(rows),
+                Some(Rows::Imported(import)) => {
+                    let segments = import.segments.iter().map(imported::decode);
+                    let segments = segments.collect::<Result<Vec<_>, _>>()?;
+                    segments.iter().any(|it| it.may_have_any(&self.dropped))
+                }
+            };
         Ok(has_dropped_field || part.shard.collection == self.meta.id && part.deletes.is_some())
     }
 
@@ -189,7 +189,8 @@ impl<'s> Remaining<'s> {
             let reading = self.pool.run(move || {
                 let end = segment.len().min(first + PAGE_ROWS);
                 let page: Vec<RowIdx> = (first..end).map(|row| RowIdx(row as u32)).collect();
-                let batch = segment.fetch(&page, &[primary, TIMESTAMP_FIELD])?;
+                // The columns have the rows as they were before their updates.
+                let batch = segment.fetch(&page, &[primary, TIMESTAMP_FIELD], Timestamp::ZERO)?;
                 check_intact(&segment)?;
                 versions(&batch, primary)
             });

@@ -1,4 +1,4 @@
-//! One shard during a replay: stored segments, and the rows and deletes that they lack.
+//! One shard during a replay: stored segments, and the rows, deletes and updates that they lack.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -7,17 +7,17 @@ use async_trait::async_trait;
 use holdfast_history::{Change, Rows, SegmentSink, SegmentWriter, ShardChange};
 use holdfast_meta::CollectionMeta;
 use holdfast_runtime::{CpuPool, MemoryKind, Reservation};
-use holdfast_scan::{DeletesAt, segment_size_max};
-use holdfast_segment::{GrowingSegment, PastDeletes, SealedRows, SegmentFile};
+use holdfast_scan::{ChangesAt, read_delete_log, segment_size_max};
+use holdfast_segment::{GrowingSegment, SealedRows, SegmentFile, Updates};
 use holdfast_storage::{
-    DeleteLogEntry, FileEntry, Manifest, SegmentEntry, delete_log,
+    DeleteLogEntry, FileEntry, Manifest, SegmentEntry,
     gc::{Pin, Pins},
     parked::ParkedEntry,
     paths,
     space::SpaceReservation,
 };
 use holdfast_types::{
-    DatabaseId, Epoch, Failure, FileRole, Lsn, PartitionId, PkList, SegmentId, ShardId, Timestamp,
+    DatabaseId, Epoch, Failure, Lsn, PartitionId, PkList, SegmentId, ShardId, Timestamp,
 };
 
 use super::Target;
@@ -52,10 +52,11 @@ pub(super) struct ShardReplay {
     /// The position up to which the shard's base needs no records from the log.
     checkpoint: Lsn,
     segments: Vec<SegmentEntry>,
-    /// Deletes that the files of `segments` lack: as objects, and in memory.
+    /// Deletes and updates that the files of `segments` lack: as objects, and in memory.
     delete_logs: Vec<DeleteLogEntry>,
     deletes: Deletes,
-    deletes_bytes: u64,
+    updates: Vec<Arc<Updates>>,
+    changes_bytes: u64,
     /// Rows of `segments` with this or an earlier timestamp are gone.
     truncated: Timestamp,
     growing: BTreeMap<PartitionId, GrowingSegment>,
@@ -88,7 +89,8 @@ impl ShardReplay {
             segments,
             delete_logs: manifest.map(|m| m.delete_logs.clone()).unwrap_or_default(),
             deletes: Deletes::new(),
-            deletes_bytes: 0,
+            updates: Vec::new(),
+            changes_bytes: 0,
             truncated: manifest.and_then(|m| m.truncated).unwrap_or_default(),
             growing: BTreeMap::new(),
             imported: BTreeMap::new(),
@@ -113,7 +115,7 @@ impl ShardReplay {
     /// The memory that [`Self::write`] frees.
     pub(super) fn bytes(&self) -> u64 {
         let rows = self.growing.values().map(|segment| segment.bytes() as u64);
-        rows.sum::<u64>() + self.deletes_bytes
+        rows.sum::<u64>() + self.changes_bytes
     }
 
     /// Whether this shard still has to apply the given record of its collection.
@@ -137,12 +139,16 @@ impl ShardReplay {
             self.delete_logs.clear();
             self.growing.clear();
             self.deletes = Deletes::new();
-            self.deletes_bytes = 0;
+            self.updates.clear();
+            self.changes_bytes = 0;
         }
         let id = self.id;
         for part in change.parts.iter().filter(|part| part.shard == id) {
             for keys in part.keys(self.meta.schema.primary().id)? {
                 self.delete(keys, change.ts);
+            }
+            if let Some(updates) = part.updates_at(change.ts)? {
+                self.update(updates);
             }
             let partition = part.partition;
             let schema = &self.meta.schema;
@@ -168,8 +174,18 @@ impl ShardReplay {
             segment.delete(&keys, ts);
         }
         if !self.segments.is_empty() {
-            self.deletes_bytes += keys.bytes() + size_of::<(Timestamp, PkList)>() as u64;
+            self.changes_bytes += keys.bytes() + size_of::<(Timestamp, PkList)>() as u64;
             self.deletes.push((ts, keys));
+        }
+    }
+
+    fn update(&mut self, updates: Arc<Updates>) {
+        for segment in self.growing.values() {
+            segment.update(&updates);
+        }
+        if !self.segments.is_empty() {
+            self.changes_bytes += updates.bytes();
+            self.updates.push(updates);
         }
     }
 
@@ -184,31 +200,35 @@ impl ShardReplay {
             .map_err(Failure::internal)
     }
 
-    /// Writes out what is in memory: applies the deletes to the stored segments, and stores the
+    /// Writes out what is in memory: applies the deletes and updates to the stored segments, and stores the
     /// rows as new segments.
     pub(super) async fn write(&mut self, output: &mut Output<'_>) -> Result<(), Failure> {
         let mut deletes = std::mem::take(&mut self.deletes);
-        self.deletes_bytes = 0;
+        let mut updates = std::mem::take(&mut self.updates);
+        self.changes_bytes = 0;
         for entry in std::mem::take(&mut self.delete_logs) {
-            let log = delete_log::read(&output.window.store, &entry).await?;
+            let (log, logged) = read_delete_log(&output.window.store, output.pool, &entry).await?;
             deletes.extend(log.runs());
+            updates.extend(logged);
         }
-        let bytes = deletes.iter().map(|(_, keys)| keys.bytes()).sum();
+        let bytes = deletes.iter().map(|(_, keys)| keys.bytes());
+        let bytes = bytes.chain(updates.iter().map(|it| it.bytes())).sum();
         let _memory = output.window.budget.charge(MemoryKind::Build, bytes);
-        let deletes = DeletesAt {
+        let changes = ChangesAt {
             keys: Arc::new(deletes),
+            updates: Arc::new(updates),
             truncated: std::mem::take(&mut self.truncated),
             at: self.at,
         };
         for entry in std::mem::take(&mut self.segments) {
-            let left = self.with_deletes(entry, &deletes, output).await?;
+            let left = self.with_changes(entry, &changes, output).await?;
             self.segments.extend(left);
         }
         let window = output.window;
         let writer = SegmentWriter {
             store: &window.store,
             meta: &self.meta,
-            compression: holdfast_scan::compression(&window.catalog.snapshot(), &self.meta),
+            compression: holdfast_scan::compression(&self.meta),
             size: segment_size_max(&self.meta, window.budget.total(), window.graph_builder),
             rows: SealedRows::VisibleAt(self.at),
             deletes_lsn: self.applied,
@@ -224,34 +244,29 @@ impl ShardReplay {
         Ok(())
     }
 
-    /// A stored segment whose Deletes file has these deletes too; `None` if no row is left.
-    async fn with_deletes(
+    /// A stored segment whose files have these changes too; `None` if no row is left.
+    async fn with_changes(
         &self,
         mut entry: SegmentEntry,
-        deletes: &DeletesAt,
+        changes: &ChangesAt,
         output: &mut Output<'_>,
     ) -> Result<Option<SegmentEntry>, Failure> {
-        if deletes.keys.is_empty() && !deletes.cuts(&entry) {
+        if changes.is_empty() && !changes.cuts(&entry) {
             return Ok(Some(entry));
         }
-        let changed = deletes.file_for(&output.window.store, output.pool, &entry);
-        let Some(PastDeletes { file, rows }) = changed.await? else {
-            return Ok(Some(entry));
-        };
-        if rows == entry.rows {
+        let (files, change) = changes
+            .files_for(&output.window.store, output.pool, &entry)
+            .await?;
+        if change.deleted_rows == entry.rows {
             return Ok(None);
         }
-        let file = SegmentFile {
-            role: FileRole::Deletes,
-            name: String::new(),
-            bytes: file,
-        };
-        for written in Sink(self.id, self.meta.database, output)
-            .put(entry.id, vec![file])
-            .await?
-        {
-            entry.set_deletes(written.object, rows);
+        let mut stored = Vec::new();
+        if !files.is_empty() {
+            stored = Sink(self.id, self.meta.database, output)
+                .put(entry.id, files)
+                .await?;
         }
+        change.apply(&mut entry, &stored);
         Ok(Some(entry))
     }
 }

@@ -1,7 +1,7 @@
 //! Compressed files: their bytes, the level that allows them, and the memory of their readers.
 
 use futures::TryStreamExt;
-use holdfast_meta::{Catalog, FormatLevel, MemoryStore, MetaStore, Txn, keys};
+use holdfast_meta::{Catalog, MemoryStore, MetaStore};
 use holdfast_runtime::MemoryBudget;
 
 use super::*;
@@ -18,17 +18,15 @@ const GOLDEN: &str = "\
 /// The archive of a server.
 struct Server {
     archive: Archive,
-    meta: Arc<dyn MetaStore>,
-    catalog: Arc<Catalog>,
+    _catalog: Arc<Catalog>,
     _dir: tempfile::TempDir,
 }
 
 impl Server {
-    async fn start(level: FormatLevel, budget: u64) -> Self {
+    async fn start(budget: u64) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let meta: Arc<dyn MetaStore> = Arc::new(MemoryStore::new());
-        meta.txn(put_level(level)).await.map(drop).unwrap();
-        let catalog = Catalog::open(Arc::clone(&meta), Timestamp(1));
+        let catalog = Catalog::open(meta, Timestamp(1));
         let catalog = catalog.await.unwrap();
         let archive = Archive {
             server: Some(SERVER),
@@ -37,8 +35,7 @@ impl Server {
         archive.store.attach(&catalog, &MemoryBudget::new(budget));
         Self {
             archive,
-            meta,
-            catalog,
+            _catalog: catalog,
             _dir: dir,
         }
     }
@@ -55,11 +52,6 @@ impl Server {
         }
         versions
     }
-}
-
-fn put_level(level: FormatLevel) -> Txn {
-    let value = holdfast_meta::envelope::seal(keys::FORMAT_LEVEL, &level.number().to_le_bytes());
-    Txn::new().put(keys::FORMAT_LEVEL, value)
 }
 
 /// Records of timeline 2 whose three bytes are repeated.
@@ -93,25 +85,21 @@ fn version_3_is_read_from_these_bytes() {
 }
 
 #[tokio::test]
-async fn files_are_compressed_once_the_level_is_raised_if_that_gains() {
-    let server = Server::start(FormatLevel::V5, u64::MAX).await;
+async fn files_are_compressed_if_that_gains() {
+    let server = Server::start(u64::MAX).await;
     let archive = &server.archive;
     let mut all = repeated(1..=3, 1_000);
     all[2].payload = noise(3_000).into();
     archive.put(all[..1].to_vec()).await.unwrap();
-    let before = server.catalog.snapshot().revision();
-    let raised = server.meta.txn(put_level(FormatLevel::V6)).await;
-    raised.map(drop).unwrap();
-    server.catalog.wait_for_newer(before).await.unwrap();
     archive.put(all[1..2].to_vec()).await.unwrap();
     archive.put(all[2..].to_vec()).await.unwrap();
-    assert_eq!(server.versions().await, [2, 3, 2]);
+    assert_eq!(server.versions().await, [3, 3, 2]);
     assert_eq!(read(archive, 1).await, (all, None));
 }
 
 #[tokio::test]
 async fn batches_and_combined_files_are_limited_by_their_decompressed_size() {
-    let server = Server::start(FormatLevel::V6, u64::MAX).await;
+    let server = Server::start(u64::MAX).await;
     let archive = &server.archive;
     for lsn in 1..=8 {
         let times = if lsn <= 5 { 2 << 20 } else { 1_000 };
@@ -129,7 +117,7 @@ async fn batches_and_combined_files_are_limited_by_their_decompressed_size() {
 
 #[tokio::test]
 async fn a_file_beyond_the_memory_budget_is_refused_but_not_called_damaged() {
-    let server = Server::start(FormatLevel::V6, 1 << 20).await;
+    let server = Server::start(1 << 20).await;
     server.archive.put(repeated(1..=1, 1 << 20)).await.unwrap();
     let verified = server.archive.verify(server.files().await[0]).await;
     assert!(matches!(verified, Err(StorageError::NoMemory { .. })));
@@ -137,7 +125,7 @@ async fn a_file_beyond_the_memory_budget_is_refused_but_not_called_damaged() {
 
 #[tokio::test]
 async fn hostile_contents_with_a_right_checksum_are_damage_that_can_be_repaired() {
-    let server = Server::start(FormatLevel::V6, 1 << 20).await;
+    let server = Server::start(1 << 20).await;
     let archive = &server.archive;
     let records = repeated(5..=6, 100);
     archive.put(records.clone()).await.unwrap();

@@ -66,6 +66,7 @@ impl World {
             min_ts: CREATED,
             max_ts: CREATED,
             count: 1,
+            updates: 0,
         };
         self.flush(9, vec![lost]).await;
     }

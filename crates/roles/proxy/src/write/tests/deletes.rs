@@ -200,6 +200,7 @@ fn other_write(world: &World, id: i64, n: i64) -> Vec<WritePart> {
         partition: world.partition("_default"),
         rows: Some(EncodedRows::encode(rows).unwrap()),
         deletes: None,
+        updates: None,
     }]
 }
 

@@ -78,7 +78,9 @@ async fn every_write_computes_them() {
 
     let other = vec![longs("id", [1]), longs("n", [7])];
     world.upsert(changing(1, other)).await.unwrap();
-    assert_eq!(frequencies(&world), [vec![3.]]);
+    let last = world.requests().pop().unwrap();
+    let logged = last.parts[0].updates.as_ref().unwrap();
+    assert_eq!(logged.num_columns(), 2, "the terms stay where they are");
 }
 
 #[tokio::test]

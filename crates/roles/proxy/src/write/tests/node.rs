@@ -17,7 +17,7 @@ use holdfast_node_api::{
     write::{WriteAck, WritePart, WriteRequest},
 };
 use holdfast_runtime::{CpuPool, ManualClock, MemoryBudget};
-use holdfast_segment::{GrowingSegment, Rows, merge_rows};
+use holdfast_segment::{GrowingSegment, Rows, Updates, merge_rows};
 use holdfast_types::{
     ChannelId, Code, CollectionId, CollectionSchema, Failure, Lsn, ManifestVersion, PartitionId,
     Pk, PkList, SegmentId, Timestamp, columns,
@@ -90,6 +90,13 @@ impl State {
                     }
                 }
             }
+            if let Some(batch) = &part.updates {
+                self.written.extend(keys(batch).iter().map(|key| (key, ts)));
+                let updates = Updates::logged(batch, ts).unwrap();
+                for segment in self.segments.values() {
+                    segment.update(&updates);
+                }
+            }
             if let Some(rows) = &part.rows {
                 let id = SegmentId(self.segments.len() as i64 + 1);
                 self.segments
@@ -120,9 +127,7 @@ impl State {
 
 fn keys_of(meta: &CollectionMeta, part: &WritePart) -> Vec<Pk> {
     let primary = meta.schema.primary().id;
-    let rows = part
-        .rows
-        .as_ref()
+    let rows = (part.rows.as_ref().or(part.updates.as_ref()))
         .map(|r| PkList::from_array(columns::column(r, primary).unwrap()).unwrap());
     rows.iter()
         .chain(&part.deletes)

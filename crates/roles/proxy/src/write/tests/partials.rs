@@ -278,6 +278,7 @@ async fn a_row_that_is_deleted_in_between_counts_as_new() {
         partition: world.partition("_default"),
         rows: None,
         deletes,
+        updates: None,
     };
     world.script([NextWrite::After(vec![part])]);
     let failure = world

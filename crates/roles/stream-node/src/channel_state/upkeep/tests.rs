@@ -39,6 +39,7 @@ fn write(state: &ChannelState, shard: &Shard, lsn: Lsn) {
         rows: None,
         keep_rows: true,
         deletes: Some(deletes),
+        updates: None,
         memory: state.node.components.budget.charge(MemoryKind::Growing, 0),
     };
     let change = Change {

@@ -11,7 +11,7 @@ use holdfast_types::{CollectionSchema, FieldId};
 use super::{Dictionaries, Kind, Lookup, Source, plan};
 use crate::{
     GroupBy, GroupValue, SearchSpec, SegmentError, error::all, filter::operand::Scalar, grouping,
-    vectors::VectorColumn,
+    updates::UpdatedRows, vectors::VectorColumn,
 };
 
 /// The cost of reading the group of one row, in the unit of [`crate::filter::cost`].
@@ -56,30 +56,38 @@ impl<'a> GroupingRound<'a> {
         leaves_out.then_some(Self { group_by, full })
     }
 
-    /// Removes the members of the full groups from `rows`. That counts towards building the dictionaries
-    /// of the grouping fields from their source.
+    /// Whether no update has changed the group of a row, so that dictionaries have the groups.
+    pub(crate) fn is_stored(&self, updates: &UpdatedRows) -> bool {
+        updates.fields_among(self.group_by.accesses()).is_empty()
+    }
+
+    /// Removes the members of the full groups from `rows`. If dictionaries can be used, that counts towards
+    /// building those of the grouping fields from their source.
     pub(crate) fn remove_full_groups(
         &self,
-        (dictionaries, source): (&Dictionaries, &dyn Source),
+        dictionaries: Option<(&Dictionaries, &dyn Source)>,
         gather: Gather<'_>,
         schema: &CollectionSchema,
         rows: &mut BitSet,
         cancel: &Cancel,
     ) -> Result<(), SegmentError> {
         let group_by = self.group_by;
-        let cost = GROUPED_ROW_COST * rows.count() as u64;
-        let costs = Vec::from_iter(group_by.accesses().map(|access| (access, cost)));
-        dictionaries.record_and_build(&costs, schema, source, cancel);
+        if let Some((dictionaries, source)) = dictionaries {
+            let cost = GROUPED_ROW_COST * rows.count() as u64;
+            let costs = Vec::from_iter(group_by.accesses().map(|access| (access, cost)));
+            dictionaries.record_and_build(&costs, schema, source, cancel);
 
-        let members = |group: &&GroupValue| {
-            let fields = group_by.accesses().zip(group.values());
-            let lookups =
-                fields.map(|(access, value)| dictionaries.rows_with(access, value, schema));
-            lookups.collect::<Option<_>>().map(Lookup::all)
-        };
-        if let Some(members) = self.full.iter().map(members).collect() {
-            return Ok(Lookup::any(members).remove(rows, cancel)?);
+            let members = |group: &&GroupValue| {
+                let fields = group_by.accesses().zip(group.values());
+                let lookups =
+                    fields.map(|(access, value)| dictionaries.rows_with(access, value, schema));
+                lookups.collect::<Option<_>>().map(Lookup::all)
+            };
+            if let Some(members) = self.full.iter().map(members).collect() {
+                return Ok(Lookup::any(members).remove(rows, cancel)?);
+            }
         }
+
         let numbers = Vec::from_iter(rows.ones().map(|row| row as u32));
         all(numbers.chunks(ROWS_AT_ONCE).map(|part| {
             cancel.check()?;

@@ -313,7 +313,10 @@ fn the_second_read_of_a_segment_builds_a_dictionary_that_ends_with_the_segment()
     assert_eq!(growing.count(&spec(1), &cancel).unwrap(), 199);
     assert_eq!(sealed.count(&spec(1), &cancel).unwrap(), 199);
     assert_eq!(bytes_per_row(), 0);
-    assert_eq!(sealed.filter_cost(&spec(2).filter.unwrap()), None);
+    assert_eq!(
+        sealed.filter_cost(&spec(2).filter.unwrap(), Timestamp::MAX),
+        None
+    );
 
     assert_eq!(growing.count(&spec(2), &cancel).unwrap(), 199);
     assert_eq!(bytes_per_row(), 8);
@@ -324,7 +327,11 @@ fn the_second_read_of_a_segment_builds_a_dictionary_that_ends_with_the_segment()
     let found = fixture::ints_of(&sealed.query(&spec(2), &cancel).unwrap());
     assert_eq!(found, (22..2_000).step_by(10).collect::<Vec<_>>());
     assert_eq!(bytes_per_row(), 16);
-    assert!(sealed.filter_cost(&spec(3).filter.unwrap()).is_some());
+    assert!(
+        sealed
+            .filter_cost(&spec(3).filter.unwrap(), Timestamp::MAX)
+            .is_some()
+    );
     assert!(sealed.query_cost(&spec(77)).unwrap() < sealed.query_cost(&spec(3)).unwrap() / 10);
 
     drop((growing, sealed));

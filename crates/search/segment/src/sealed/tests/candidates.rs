@@ -109,7 +109,9 @@ fn many_segments_compare_about_as_many_vectors_as_one_and_lose_no_hit() {
         spec.params.ef = Some(200);
         let copied = &segments[segments.len() - 1];
         let with_vector = (0..2).find_map(|row| {
-            let batch = copied.fetch(&[RowIdx(row)], &[v.id]).unwrap();
+            let batch = copied
+                .fetch(&[RowIdx(row)], &[v.id], Timestamp::MAX)
+                .unwrap();
             crate::query_vector(batch.column(0), 0, v).unwrap()
         });
         spec.queries = spec.queries[..5]

@@ -303,7 +303,7 @@ fn grouping_returns_the_best_groups_with_at_most_the_requested_size() {
             let hits = segment.search(&spec, &Cancel::new()).unwrap().remove(0);
             let group = |hit: &crate::Hit| -> GroupValue {
                 let batch = segment
-                    .fetch(&[hit.row.row], &[group_by.access.field])
+                    .fetch(&[hit.row.row], &[group_by.access.field], Timestamp::MAX)
                     .unwrap();
                 crate::grouping::group_values(&group_by.access, batch.column(0))
                     .unwrap()

@@ -113,7 +113,7 @@ impl Pair {
             match file.role {
                 FileRole::Vector(id) => ranged.vectors.push((id, remote(&file.name, &file.bytes))),
                 FileRole::Keys if schema.has_namespaces() => {}
-                FileRole::Keys | FileRole::Deletes | FileRole::Namespaces => {
+                FileRole::Keys | FileRole::Deletes | FileRole::Namespaces | FileRole::Updates => {
                     local.push(file.clone());
                 }
                 FileRole::Columns | FileRole::Centroids => {}
@@ -207,7 +207,7 @@ fn values_of_every_type_are_fetched_filtered_and_searched() {
         let scattered = [1_499, 0, 7, 8, 9, 7, 700, 63, 64].map(RowIdx);
         let every: Vec<RowIdx> = (0..1_500).map(RowIdx).collect();
         for rows in [&scattered[..], &every[..], &[]] {
-            pair.same(|segment, _| segment.fetch(rows, &fields));
+            pair.same(|segment, _| segment.fetch(rows, &fields, Timestamp::MAX));
             assert!(pair.rounds.load(Relaxed) <= 3);
         }
         for filter in [
@@ -382,7 +382,7 @@ fn a_read_fetches_only_the_keys_that_it_names_until_it_has_a_dictionary() {
     let inputs = [crate::Input::JsonPath(path)];
     let rows: Vec<RowIdx> = (0..ROWS as u32).step_by(3).map(RowIdx).collect();
     pair.same(|segment, _| {
-        let batch = segment.fetch_for(&rows, &[inputs[0].field()], &inputs)?;
+        let batch = segment.fetch_for(&rows, &[inputs[0].field()], &inputs, Timestamp::MAX)?;
         Ok(format!(
             "{:?}",
             crate::InputValues::of_batch(&inputs[0], &batch)?

@@ -76,6 +76,7 @@ async fn a_merge_does_not_bring_back_rows_whose_deletes_were_folded_meanwhile() 
         parts: 1,
         retires_sources: false,
         division: None,
+        only_folds_updates: false,
     });
     // The merge has read the manifest by the time it first waits.
     assert!(futures::poll!(&mut merge).is_pending());

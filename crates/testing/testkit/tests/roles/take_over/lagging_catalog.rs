@@ -151,6 +151,7 @@ async fn write_to_a_new_field(is_standby: bool) {
             partition: changed.partitions[0].id,
             deletes: None,
             rows: Some(rows::batch(&changed.schema, &[(1, 7)])),
+            updates: None,
         }],
     });
     written.await.unwrap();

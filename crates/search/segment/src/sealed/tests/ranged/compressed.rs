@@ -158,7 +158,9 @@ fn long_columns_shrink_and_every_read_answers_as_before() {
         }
     }
 
-    let stored = plain.fetch(&[RowIdx(30)], &[TERMS]).unwrap();
+    let stored = plain
+        .fetch(&[RowIdx(30)], &[TERMS], Timestamp::MAX)
+        .unwrap();
     let entries = stored.column(0).as_binary::<i32>().value(0).chunks(8);
     let query = entries.zip(1_u8..).take(6).map(|(entry, weight)| {
         let term = u32::from_le_bytes(*entry.first_chunk().unwrap());
@@ -208,7 +210,7 @@ fn a_cold_read_of_a_few_rows_fetches_no_more() {
         let (_, rounds, head_bytes) = cold(|| file::ranged::RangedArrow::open(&columns));
         let pair = Pair::new(&schema, &files, None);
         let rows: Vec<RowIdx> = (3_000..3_400).step_by(40).map(RowIdx).collect();
-        pair.same(|segment, _| segment.fetch(&rows, &[BODY, DOC]));
+        pair.same(|segment, _| segment.fetch(&rows, &[BODY, DOC], Timestamp::MAX));
         let read = (pair.rounds.load(Relaxed), pair.bytes.load(Relaxed));
         [rounds, head_bytes, read.0, read.1]
     });

@@ -74,7 +74,10 @@ fn every_type_of_vector_survives() {
         };
         let keys = scattered.map(i64::from);
         let fresh = appended(&schema, &(0..200).collect::<Vec<_>>());
-        check(fresh.fetch(&places, &[FIELD]).unwrap(), &keys);
+        check(
+            fresh.fetch(&places, &[FIELD], Timestamp::MAX).unwrap(),
+            &keys,
+        );
 
         let halves = [0, 1].map(|first| {
             let keys: Vec<i64> = descending(200).into_iter().skip(first).step_by(2).collect();
@@ -88,9 +91,15 @@ fn every_type_of_vector_survives() {
         });
         let merged = merge(&halves, Timestamp::ZERO, &schema, None, cancel).unwrap();
         let pair = Pair::new(&schema, &merged.files, None);
-        check(pair.same(|s, _| s.fetch(&places, &[FIELD])), &keys);
+        check(
+            pair.same(|s, _| s.fetch(&places, &[FIELD], Timestamp::MAX)),
+            &keys,
+        );
         assert_eq!(pair.rounds.load(Relaxed), 1, "the offsets are at hand");
-        check(pair.same(|s, _| s.fetch(&[RowIdx(5)], &[FIELD])), &[5]);
+        check(
+            pair.same(|s, _| s.fetch(&[RowIdx(5)], &[FIELD], Timestamp::MAX)),
+            &[5],
+        );
     }
 }
 
@@ -106,7 +115,9 @@ fn rows_that_are_older_than_the_field_are_null() {
     );
     let merged = merge(&[old, later], Timestamp::ZERO, &new, None, cancel).unwrap();
     let all = [0, 1, 2].map(RowIdx);
-    let found = open(&new, 3, merged.files).fetch(&all, &[FIELD]).unwrap();
+    let found = open(&new, 3, merged.files)
+        .fetch(&all, &[FIELD], Timestamp::MAX)
+        .unwrap();
     let found = columns::column(&found, FIELD).unwrap();
     assert_eq!(found, &arrays(&new, &[0, 3, 5]));
 }

@@ -121,9 +121,10 @@ fn a_slice_has_the_rows_and_deletes_of_its_namespace_alone() {
                     assert_eq!(scored(&fresh.search(&spec, cancel).unwrap()[0]), expected);
                     // The fields of hits are fetched from the whole segment.
                     let rows: Vec<_> = hits.iter().map(|hit| hit.row.row).collect();
-                    let fetched = cold(|| segment.fetch(&rows, &[schema.primary().id]))
-                        .0
-                        .unwrap();
+                    let fetched =
+                        cold(|| segment.fetch(&rows, &[schema.primary().id], Timestamp::MAX))
+                            .0
+                            .unwrap();
                     let keys = PkList::from_array(&**fetched.column(0)).unwrap();
                     assert!(keys.iter().eq(hits.into_iter().map(|hit| hit.pk)));
                 }

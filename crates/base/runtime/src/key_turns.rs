@@ -1,8 +1,8 @@
-//! The keys of the writes that are underway in collections with a partition key.
+//! Orders the writes of one process that have keys in common.
 //!
-//! An insert looks its keys up before it is logged, which may take a read of files. Its answer stays true
-//! because the insert waits for earlier writes of rows with those keys, and later ones wait for it. Writes
-//! of other keys wait for nothing. Deletes take no part, since a row that is gone can't be replaced.
+//! Some writes look their keys up before they are logged. The answer stays true because such a write
+//! waits for earlier writes of those keys, and later ones wait for it. Writes of other keys wait for
+//! nothing.
 
 use std::{
     cmp::Ordering,
@@ -13,29 +13,32 @@ use std::{
     },
 };
 
-use holdfast_runtime::CpuPool;
 use holdfast_types::{CollectionId, Failure, Pk};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::CpuPool;
+
 /// Comparing one hash takes about as long as copying this many bytes.
 const COMPARISON_BYTES: usize = 32;
 
-/// The writes of a channel that are underway, in the order in which they began.
-#[derive(Default)]
-pub(crate) struct WritingKeys {
+/// The writes that are underway, in the order in which they began.
+#[derive(Debug, Default)]
+pub struct KeyTurns {
     writes: Mutex<BTreeMap<(CollectionId, u64), Arc<Underway>>>,
     next_number: AtomicU64,
 }
 
 /// The keys of a write.
-pub(crate) struct KeyHashes {
+#[derive(Debug)]
+pub struct KeyHashes {
     /// The hashes, ascending. A collision only causes a needless wait.
     hashes: Vec<u64>,
     /// Whether the write looks its keys up. Two writes that don't need no order.
     looks_up: bool,
 }
 
+#[derive(Debug)]
 struct Underway {
     keys: KeyHashes,
     /// Nothing is ever sent, so a wait for a change ends when the sender is gone.
@@ -44,14 +47,16 @@ struct Underway {
 
 /// Makes later writes of the same keys wait for as long as it lives. It must live until the write is
 /// applied or refused, even if the caller has gone.
-pub(crate) struct KeyTurn {
-    all: Arc<WritingKeys>,
+#[derive(Debug)]
+pub struct KeyTurn {
+    all: Arc<KeyTurns>,
     id: (CollectionId, u64),
     _ends: watch::Sender<()>,
 }
 
 impl KeyHashes {
-    pub(crate) fn of<'k>(keys: impl IntoIterator<Item = &'k Pk>, looks_up: bool) -> Self {
+    /// The hashes of these stored keys. `looks_up` says whether the write reads their rows first.
+    pub fn of<'k>(keys: impl IntoIterator<Item = &'k Pk>, looks_up: bool) -> Self {
         let mut hashes = Vec::from_iter(keys.into_iter().map(Pk::stable_hash));
         hashes.sort_unstable();
         Self { hashes, looks_up }
@@ -78,9 +83,12 @@ impl KeyHashes {
     }
 }
 
-impl WritingKeys {
+impl KeyTurns {
     /// Notes a write, and waits for the end of the earlier ones that it must follow.
-    pub(crate) async fn turn(
+    ///
+    /// # Errors
+    /// The process is exiting.
+    pub async fn turn(
         self: &Arc<Self>,
         pool: &CpuPool,
         collection: CollectionId,

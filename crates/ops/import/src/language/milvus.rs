@@ -1,5 +1,4 @@
-//! The analyzers of release 0.6.0, for a server that does not take the tokenizer `multilingual`: one at format
-//! level 5, an earlier release, or Milvus.
+//! The analyzers for Milvus, which has no tokenizer `multilingual`.
 
 use holdfast_client::server::Server;
 use holdfast_proto::milvus::milvus::RunAnalyzerRequest;
@@ -28,6 +27,6 @@ pub(super) fn fall_back(
         "Chinese, Japanese and Thai are not split into words"
     };
     Ok(Some(format!(
-        "in release 0.6.0, so {loss}. {refused}. The column keeps its analyzer until an import with --replace --fresh."
+        "Milvus does it, so {loss}. {refused}. The column keeps its analyzer until an import with --replace --fresh."
     )))
 }
