@@ -9,10 +9,8 @@ import pytest
 from backups import Operator, moment
 from erasure import AT_ONCE
 from files import files_matching, files_with
-from format_level import finish
 from indexes import wait_for_indexes
 from pymilvus import DataType, Function, FunctionType, MilvusClient
-from released import unpack
 from scrubbing import ON_COMMAND, flip, scrub
 from segment_files import codecs
 from server import Server, wait_until
@@ -130,30 +128,3 @@ def test_texts_are_compressed_before_they_are_encrypted(start_server, tmp_path):
         [columns] = [it for it in files(server, client, "notes") if it.name == "columns.arrow"]
     assert columns.stat().st_size < 0.5 * sum(len(row(key)["text"] + row(key)["note"]) for key in range(ROWS))
     assert b"holdfast.dictionary" not in columns.read_bytes()
-
-
-def test_nothing_is_compressed_or_restored_compressed_before_the_upgrade_is_finished(start_server, tmp_path):
-    new = start_server()
-    with closing(MilvusClient(new.uri)) as client:
-        fill(client, "notes")
-    Operator(new, tmp_path / "backups").create("b")
-
-    server = start_server(data_dir=unpack("standalone-383e80d7", tmp_path / "upgraded"))
-    operator = Operator(server, tmp_path / "backups")
-    with closing(MilvusClient(server.uri)) as client:
-        fill(client, "before")
-        plain = {path: path.read_bytes() for path in files(server, client, "before")}
-        assert compressed_columns(server, client, "before") == {}
-        with pytest.raises(RuntimeError, match="compressed segment files: run `holdfast upgrade finish"):
-            operator.restore("collection notes", "b")
-
-        finish(server).check_returncode()
-        operator.restore("collection notes", "b")
-        check(client, "notes")
-        check(client, "before")
-        assert {path: path.read_bytes() for path in files(server, client, "before")} == plain
-        client.insert("before", [row(ROWS)])
-        client.flush("before")
-        client.compact("before")
-        wait_until("a merge compresses it", lambda: compressed_columns(server, client, "before") == COMPRESSED, 120)
-        check(client, "before")

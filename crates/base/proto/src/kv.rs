@@ -312,8 +312,8 @@ pub const MOVES_ROWS: &str = "holdfast.moves_rows";
 /// rows that are left out in `err_index`, and has the model's answer under this key in its `extra_info`.
 /// Release 0.6.0 ignores it, and refuses the whole insert.
 pub const SKIPS_REFUSED_TEXTS: &str = "holdfast.skips_refused_texts";
-/// In the `base` of a delete or an update, asks for the ids with which it can be undone. In the `extra_info` of its status,
-/// has them, separated by commas.
+/// In the `base` of a delete or an update, asks for the ids with which it can be undone. In the
+/// `extra_info` of its status, has them, separated by commas.
 pub const DELETE_IDS: &str = "holdfast.delete_ids";
 
 /// The property in the `base` of a request to create a collection that is refused if the name is taken, even by

@@ -59,10 +59,10 @@ impl Merge {
     /// Chooses the rows of one new segment.
     ///
     /// Leaves out rows that were deleted at or before `drop_deleted_before`, and rows that have
-    /// expired. Updates up to that timestamp are folded into the columns. Other deleted rows are kept with the timestamps of their deletes, so
-    /// that the results of reads at timestamps from `drop_deleted_before` on do not change. Deletes
-    /// that arrive later are not included. `schema` may be newer than the segments; then missing
-    /// fields are filled, also by functions.
+    /// expired. Updates up to that timestamp are folded into the columns. Other deleted rows are kept
+    /// with the timestamps of their deletes, so that the results of reads at timestamps from
+    /// `drop_deleted_before` on do not change. Deletes that arrive later are not included. `schema` may
+    /// be newer than the segments; then missing fields are filled, also by functions.
     ///
     /// # Errors
     /// [`SegmentError::Cancelled`], or an error from computing a function's output.

@@ -1,7 +1,8 @@
 //! Builds the new segments of a merge, and their indexes, in temporary files.
 //!
 //! A new segment gets every index that a source has. If that is not possible the merge fails, and the
-//! sources stay. Only a merge that drops rows, folds updates or fills a field goes on, because nothing else does that.
+//! sources stay. Only a merge that drops rows, folds updates or fills a field goes on, because nothing
+//! else does that.
 
 use std::sync::Arc;
 
