@@ -203,6 +203,8 @@ def plain_requests(scene: Scene, route: Route, admin_routes: dict) -> Iterator[b
     names = ("books", f"books@{scene.then}", "tenants")
     service, _, call = route.path.rpartition("/")
     if service.endswith(".MilvusService"):
+        # pymilvus lacks `Update`, whose request names its collection as that of `Upsert` does.
+        call = "Upsert" if call == "Update" else call
         kind = milvus_pb2.DESCRIPTOR.services_by_name["MilvusService"].methods_by_name[call].input_type
         for name in names:
             values = {"collection_name": name, "collectionName": name, "collection_names": [name]}

@@ -1,11 +1,13 @@
 //! A segment in memory, to which rows are appended.
 //!
-//! ```text writer ── append, delete ──> lock: key map, list of chunks reader ── one short lock ──> its
-//! own copy of the list, then no lock at all ``` The rows of a chunk never change: updates are kept
-//! beside them. The only thing in a chunk that changes is the timestamp of a row's earliest delete,
-//! which is an atomic. A reader at timestamp T ignores deletes after T, and all others were applied
-//! before it copied the list. So it sees exactly the rows that are visible at T, whatever the writer
-//! does at the same time.
+//! ```text
+//! writer ── append, delete ──> lock: key map, list of chunks
+//! reader ── one short lock ──> its own copy of the list, then no lock at all
+//! ```
+//! The rows of a chunk never change: updates are kept beside them. The only thing in a chunk that
+//! changes is the timestamp of a row's earliest delete, which is an atomic. A reader at timestamp T
+//! ignores deletes after T, and all others were applied before it copied the list. So it sees exactly
+//! the rows that are visible at T, whatever the writer does at the same time.
 //!
 //! Small chunks are merged into larger ones, so that rows that were written one by one are searched
 //! together.
