@@ -21,7 +21,7 @@ const CODEC_KEY: &str = "holdfast.compression";
 /// Whether the files of a new segment are compressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compression {
-    /// All values are stored as they are.
+    /// No column is compressed.
     Off,
     /// Columns are compressed if that saves enough to pay for the slower reads.
     Auto,

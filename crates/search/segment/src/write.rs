@@ -44,7 +44,7 @@ pub(crate) struct Source {
 /// Which files of a new segment are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Files {
-    /// All of them.
+    /// Every file of the segment.
     All,
     /// All but the Vector files, for a segment that takes those of its only source.
     WithoutVectors,

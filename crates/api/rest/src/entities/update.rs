@@ -33,7 +33,7 @@ pub(crate) struct Update {
     /// If set, rows of other partitions stay as they are.
     #[serde(default)]
     partition_name: String,
-    /// One primary key, or a list.
+    /// The primary key of the row to change, or a list of keys.
     #[serde(default)]
     id: Raw,
     #[serde(default)]

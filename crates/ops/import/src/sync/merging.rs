@@ -190,7 +190,7 @@ impl Comparison<'_> {
         Ok(matcher.finish().0)
     }
 
-    /// The same import with other options.
+    /// Returns a comparison of the same files and collection, with other options.
     fn with<'o>(&'o self, options: &'o Options) -> Comparison<'o> {
         Comparison {
             options,

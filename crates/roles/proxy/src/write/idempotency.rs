@@ -58,7 +58,7 @@ struct Key {
 /// The timestamp of a write, and how many rows it found.
 pub(super) type Written = (Timestamp, u64);
 
-/// One of the writes of an update.
+/// The outcome of a piece of an update, which is one record of the log.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Piece {
     pub(super) ts: Timestamp,

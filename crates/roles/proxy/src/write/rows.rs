@@ -28,7 +28,7 @@ pub(crate) struct RequestColumns {
 }
 
 impl RequestColumns {
-    /// One row that has no values yet.
+    /// Returns the columns of a request with one row, which has no values yet.
     pub(crate) fn one_row(
         schema: &CollectionSchema,
         namespace: Option<Namespace>,

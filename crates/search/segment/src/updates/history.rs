@@ -207,7 +207,7 @@ impl History {
         })
     }
 
-    /// All versions, by row.
+    /// Returns all updated values of the field, ordered by row.
     pub(super) fn versions(&self) -> impl Iterator<Item = Version> {
         self.versions.iter().map(version)
     }
